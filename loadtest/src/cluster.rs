@@ -44,8 +44,8 @@ pub struct NodeInfo {
     pub config: Option<PathBuf>,
 }
 
-fn zero_for_null<'de, D: serde::Deserializer<'de>>(pid: D) -> Result<u32, D::Error> {
-    Ok(Option::deserialize(pid)?.unwrap_or_default())
+fn zero_for_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 impl fmt::Debug for ClusterInfo {

@@ -62,9 +62,9 @@ impl RunEnvironment {
 fn format_command_line(arguments: impl Iterator<Item = String>) -> String {
     let mut words: Vec<String> = Vec::new();
     for argument in arguments {
-        let secret = words.last().is_some_and(|last| is_secret(last));
+        let follows_secret_flag = words.last().is_some_and(|last| is_secret(last));
         let word = match argument.split_once('=') {
-            _ if secret => "***".to_owned(),
+            _ if follows_secret_flag => "***".to_owned(),
             Some((name, _)) if is_secret(name) => format!("{name}=***"),
             _ if words.is_empty() => {
                 let name = argument.rsplit('/').next();

@@ -44,8 +44,8 @@ impl Harness {
     pub fn new(
         cluster: ClusterInfo,
         timeout: Duration,
-        service: &str,
-        services: usize,
+        service_pattern: &str,
+        service_count: usize,
     ) -> anyhow::Result<Self> {
         let client = HttpClient::new(cluster.ca_file.as_deref(), timeout)?;
         Ok(Self {
@@ -53,8 +53,8 @@ impl Harness {
             client,
             history: HistoryHandle::default(),
             stop: StopSignal::new(),
-            service_pattern: service.into(),
-            service_count: services.max(1),
+            service_pattern: service_pattern.into(),
+            service_count: service_count.max(1),
         })
     }
 
@@ -130,10 +130,11 @@ impl Harness {
         services: usize,
     ) -> anyhow::Result<()> {
         let proxy_url = &self.cluster.proxy_url;
-        let page = format!("{proxy_url}/login");
-        let response = client.call(HttpRequest::get(&page)).await;
-        virtual_user::parse_login_page(&page, response)
-            .map_err(|error| UnhealthyError(anyhow!("{page}: {}", error.message_with_hint())))?;
+        let login_url = format!("{proxy_url}/login");
+        let response = client.call(HttpRequest::get(&login_url)).await;
+        virtual_user::parse_login_page(&login_url, response).map_err(|error| {
+            UnhealthyError(anyhow!("{login_url}: {}", error.message_with_hint()))
+        })?;
         for (number, _) in (0_u64..).zip(0..services.min(MAX_PREFLIGHT_SERVICES)) {
             let service = self.service(number);
             let response = client

@@ -110,14 +110,14 @@ impl ProgressReporter {
         } else {
             LOG_INTERVAL
         };
-        let at = clock::monotonic();
-        let elapsed = at.duration_since(last_update.at);
+        let now = clock::monotonic();
+        let elapsed = now.duration_since(last_update.at);
         if elapsed < interval {
             return;
         }
-        let snapshot = self.snapshot(at, &last_update);
+        let snapshot = self.snapshot(now, &last_update);
         *last_update = LastUpdate {
-            at,
+            at: now,
             done: snapshot.done,
         };
         match &self.bar {
@@ -129,16 +129,16 @@ impl ProgressReporter {
         }
     }
 
-    fn snapshot(&self, at: Instant, last_update: &LastUpdate) -> ProgressSnapshot {
+    fn snapshot(&self, now: Instant, last_update: &LastUpdate) -> ProgressSnapshot {
         let done = self.done.load(Ordering::Relaxed);
         ProgressSnapshot {
             length: self.length,
-            elapsed: at.duration_since(self.started),
+            elapsed: now.duration_since(self.started),
             done,
             failures: self.failures.load(Ordering::Relaxed),
             rate: rate_over(
                 done - last_update.done.min(done),
-                at.duration_since(last_update.at).as_secs_f64(),
+                now.duration_since(last_update.at).as_secs_f64(),
             ),
         }
     }

@@ -51,7 +51,7 @@ fn success() -> ValidationOutcome {
 
 fn rendering(criterion: &mut Criterion) {
     let web = Config::defaults().unwrap().web;
-    let theme = PageRenderer::build(&web, "/cas").unwrap();
+    let renderer = PageRenderer::build(&web, "/cas").unwrap();
     let languages = LanguagePreferences {
         locale: None,
         accept_language: Some("de-CH,de;q=0.9,en;q=0.8"),
@@ -64,7 +64,7 @@ fn rendering(criterion: &mut Criterion) {
         ),
     ] {
         criterion.bench_function(name, |b| {
-            b.iter(|| theme.render(black_box(&page), &languages))
+            b.iter(|| renderer.render(black_box(&page), &languages))
         });
     }
     let outcome = success();

@@ -10,7 +10,7 @@ fn main() -> std::process::ExitCode {
         castor_ops::metrics::set_revision(revision);
     }
     if option_env!("CASTOR_BUILD") == Some("profiled") {
-        castor_ops::metrics::mark_profiled_build();
+        castor_ops::metrics::mark_pgo_build();
     }
     castor_commands::main(EntryPoints {
         serve: castor_node::serve::run,

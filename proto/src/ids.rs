@@ -65,11 +65,11 @@ impl fmt::Debug for NodeName {
 /// Returns whether `name` is a valid cluster name: 1 to 40 characters `a-z`, `0-9` and `-`.
 #[must_use]
 pub fn is_cluster_name(name: &str) -> bool {
-    let edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+    let is_alphanumeric = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = name.as_bytes();
     (1..=40).contains(&bytes.len())
-        && edge(bytes.first())
-        && edge(bytes.last())
+        && is_alphanumeric(bytes.first())
+        && is_alphanumeric(bytes.last())
         && bytes
             .iter()
             .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-')

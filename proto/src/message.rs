@@ -385,13 +385,15 @@ impl PeerMessage {
                 first,
                 head,
                 entries,
-            } => *first > 0 && valid_seq(first) && valid_seq(head) && check_entries(entries),
-            Self::DeltasAck { applied, services } => valid_seq(applied) && check_visited(services),
+            } => *first > 0 && valid_seq(first) && valid_seq(head) && are_entries_valid(entries),
+            Self::DeltasAck { applied, services } => {
+                valid_seq(applied) && are_visits_valid(services)
+            }
             Self::Entries { entries, .. }
             | Self::ShardPart {
                 entries: Some(entries),
                 ..
-            } => check_entries(entries),
+            } => are_entries_valid(entries),
             Self::Found {
                 entry: Some(entry), ..
             } => entry.is_valid(),
@@ -439,11 +441,11 @@ impl std::fmt::Debug for PeerMessage {
     }
 }
 
-fn check_entries(entries: &[Entry]) -> bool {
+fn are_entries_valid(entries: &[Entry]) -> bool {
     entries.len() <= limits::MAX_BATCH_DELTAS && entries.iter().all(Entry::is_valid)
 }
 
-fn check_visited(visited: &[(TicketKey, Vec<(ServiceKey, ServiceUse)>)]) -> bool {
+fn are_visits_valid(visited: &[(TicketKey, Vec<(ServiceKey, ServiceUse)>)]) -> bool {
     let in_limits = |(_, service): &(ServiceKey, ServiceUse)| {
         service.stamp <= limits::MAX_TICKET_TIME
             && service.url.len() <= limits::MAX_SERVICE_URL_BYTES

@@ -96,9 +96,11 @@ impl BaselineServers {
             let folder = prefix.join(folder);
             std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
         }
-        let old = template.parent().context("nginx.conf has no folder")?;
-        let text = rewrite_addresses(&text, cluster, ports, port)?
-            .replace(&old.display().to_string(), &prefix.display().to_string());
+        let old_prefix = template.parent().context("nginx.conf has no folder")?;
+        let text = rewrite_addresses(&text, cluster, ports, port)?.replace(
+            &old_prefix.display().to_string(),
+            &prefix.display().to_string(),
+        );
         let file = prefix.join("nginx.conf");
         std::fs::write(&file, text).with_context(|| file.display().to_string())?;
         let mut command = Command::new("nginx");

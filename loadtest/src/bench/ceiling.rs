@@ -134,13 +134,13 @@ pub async fn run(
 async fn compare_through_nginx(
     run: &mut RunRecord,
     targets: &ComparisonTargets,
-    count: u32,
+    rounds: u32,
     load_options: LoadOptions,
     progress: &Arc<ProgressReporter>,
     stop: &StopSignal,
 ) {
     let mut plan = load_options.plan(LoadOperation::Pair, WARMUP, progress);
-    let mut results = run_rounds(targets, &plan, count, stop).await;
+    let mut results = run_rounds(targets, &plan, rounds, stop).await;
     plan.rate = Some((results.cluster.rate() / 2.0).max(1.0));
     plan.duration = load_options.time * 2;
     let mut half_load = None;
@@ -151,19 +151,19 @@ async fn compare_through_nginx(
         }
     }
     record_completion(run, &results, stop);
-    let requests = results.cluster.rate() * 2.0;
-    run.add_figure("issue_validate_requests", round(requests, 1), "1/s");
-    let ceiling = results.baseline.rate() * 2.0;
-    run.add_figure("ceiling_requests", round(ceiling, 1), "1/s");
+    let request_rate = results.cluster.rate() * 2.0;
+    run.add_figure("issue_validate_requests", round(request_rate, 1), "1/s");
+    let baseline_rate = results.baseline.rate() * 2.0;
+    run.add_figure("ceiling_requests", round(baseline_rate, 1), "1/s");
     check_baseline_share(
         run,
         "issue_validate_of_ceiling",
-        requests,
-        ceiling,
+        request_rate,
+        baseline_rate,
         MIN_SHARE,
     );
     let threshold = Threshold::AtLeast(MIN_REQUEST_RATE);
-    check_threshold(run, "issue_validate_requests", requests, threshold);
+    check_threshold(run, "issue_validate_requests", request_rate, threshold);
     record_verdict(
         run,
         &results,
@@ -204,14 +204,14 @@ fn record_half_load(run: &mut RunRecord, half_load: &LoadStep) {
 async fn compare_direct(
     run: &mut RunRecord,
     targets: &ComparisonTargets,
-    count: u32,
+    rounds: u32,
     load_options: LoadOptions,
     progress: &Arc<ProgressReporter>,
     stop: &StopSignal,
 ) {
     for operation in [LoadOperation::Issue, LoadOperation::Validate] {
         let plan = load_options.plan(operation, WARMUP, progress);
-        let results = run_rounds(targets, &plan, count, stop).await;
+        let results = run_rounds(targets, &plan, rounds, stop).await;
         record_completion(run, &results, stop);
         let name = operation.name();
         let rate = results.cluster.rate();
@@ -245,11 +245,11 @@ fn record_completion(run: &mut RunRecord, results: &ComparisonResults, stop: &St
 async fn run_rounds(
     targets: &ComparisonTargets,
     plan: &LoadPlan,
-    count: u32,
+    rounds: u32,
     stop: &StopSignal,
 ) -> ComparisonResults {
     let mut results = ComparisonResults::default();
-    for _ in 0..count.max(1) {
+    for _ in 0..rounds.max(1) {
         if stop.is_set() {
             break;
         }
@@ -304,8 +304,8 @@ fn record_verdict(run: &mut RunRecord, results: &ComparisonResults, extra: Optio
 ///
 /// # Errors
 /// Fails if the file is missing or invalid.
-pub fn read_nginx_pid(configuration: &std::path::Path) -> anyhow::Result<u32> {
-    let file = configuration.with_file_name("nginx.pid");
+pub fn read_nginx_pid(config_file: &std::path::Path) -> anyhow::Result<u32> {
+    let file = config_file.with_file_name("nginx.pid");
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     text.trim().parse().context("nginx.pid")
 }

@@ -158,12 +158,12 @@ async fn measure(
 fn record_results(run: &mut RunRecord, results: &LoginBenchResults) {
     let count = u32::try_from(results.hash_rates.len()).unwrap_or(1);
     let hash_rate = results.hash_rates.iter().sum::<f64>() / f64::from(count.max(1));
-    let rate = |number: usize| {
-        let step = results.logins.get(number);
+    let rate = |index: usize| {
+        let step = results.logins.get(index);
         step.map_or(f64::NAN, |step| step.result.rate())
     };
-    let p99 = |number: usize| {
-        let step = results.pairs.get(number);
+    let p99 = |index: usize| {
+        let step = results.pairs.get(index);
         step.map_or(f64::NAN, |step| step.result.validate.percentile_ms(99.0))
     };
     run.add_figure("bare_argon2", round(hash_rate, 1), "1/s");
@@ -187,8 +187,8 @@ fn record_results(run: &mut RunRecord, results: &LoginBenchResults) {
         Threshold::AtMost(MAX_VALIDATION_SLOWDOWN),
     );
     let mut tally = ResponseTally::default();
-    for part in results.logins.iter().chain(&results.pairs) {
-        tally.merge(part.result.tally.clone());
+    for step in results.logins.iter().chain(&results.pairs) {
+        tally.merge(step.result.tally.clone());
     }
     let failures = std::mem::take(&mut run.verdict.failures);
     run.verdict = (&tally).into();

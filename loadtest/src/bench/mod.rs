@@ -128,8 +128,8 @@ pub(crate) enum Threshold {
 /// [`check_threshold`].
 pub(crate) fn record_ratio(run: &mut RunRecord, name: &str, unit: &str, value: f64, ratio: f64) {
     if value.is_finite() && ratio.is_finite() {
-        let remark = format!("{RATIO_PREFIX}{ratio:.3}");
-        run.add_figure_with_note(name, (value * 10.0).round() / 10.0, unit, &remark);
+        let note = format!("{RATIO_PREFIX}{ratio:.3}");
+        run.add_figure_with_note(name, (value * 10.0).round() / 10.0, unit, &note);
     }
 }
 

@@ -110,17 +110,17 @@ struct PairsWorker {
 /// Fails if the cluster is unhealthy at the start. Incorrect responses go into the outcome.
 pub async fn run(
     harness: &Harness,
-    plan: &PairsOptions,
+    options: &PairsOptions,
     environment: RunEnvironment,
 ) -> anyhow::Result<BenchOutcome<PairsDetails>> {
     harness.preflight().await?;
-    let users = harness.create_sessions(plan.concurrency.max(1)).await?;
+    let users = harness.create_sessions(options.concurrency.max(1)).await?;
     let bench = Arc::new(PairsBench {
         harness: harness.clone(),
-        plan: plan.clone(),
+        plan: options.clone(),
         issued: IssuedTickets::default(),
         attributes: ExpectedAttributes::default(),
-        progress: ProgressReporter::new("pairs", plan.count),
+        progress: ProgressReporter::new("pairs", options.count),
         started: clock::monotonic(),
     });
     let workers = users.into_iter().map(|user| PairsWorker {
@@ -129,7 +129,7 @@ pub async fn run(
         tally: ResponseTally::default(),
         details: PairsDetails::default(),
     });
-    let schedule = RequestSchedule::new(plan.rate).with_limit(plan.count);
+    let schedule = RequestSchedule::new(options.rate).with_limit(options.count);
     let pool = WorkerPool::start(schedule.with_stop(harness.stop.clone()), workers);
     let (mut tally, mut details) = (ResponseTally::default(), PairsDetails::default());
     for worker in pool.join().await? {
@@ -141,14 +141,14 @@ pub async fn run(
     Ok(BenchOutcome {
         bench: "pairs",
         passed: tally.failure_count() == 0
-            && (details.pairs == plan.count || harness.stop.is_set()),
+            && (details.pairs == options.count || harness.stop.is_set()),
         ended: harness.stop.completion(),
         seconds,
         details: PairsDetails {
-            route: plan.route(),
+            route: options.route(),
             pairs_per_second: round(rate_over(details.pairs, seconds), 1),
-            concurrency: plan.concurrency,
-            rate: plan.rate,
+            concurrency: options.concurrency,
+            rate: options.rate,
             seconds,
             ..details
         },
@@ -189,10 +189,11 @@ impl SlotWorker for PairsWorker {
 impl PairsWorker {
     async fn run_pair(&mut self, index: u64, due: Instant) {
         let (bench, tally) = (&self.bench, &mut self.tally);
-        let (harness, plan) = (&bench.harness, &bench.plan);
-        let [issue_at, validate_at, replay_at] = select_base_urls(harness, plan.route(), index);
+        let (harness, options) = (&bench.harness, &bench.plan);
+        let [issue_url, validate_url, replay_url] =
+            select_base_urls(harness, options.route(), index);
         let service = harness.service(index);
-        let response = self.user.request_ticket(issue_at, &service).await;
+        let response = self.user.request_ticket(issue_url, &service).await;
         let issued_at = clock::monotonic();
         self.details.issue.record(issued_at.duration_since(due));
         let Some(ticket) = verify::unique_ticket(tally, response, &bench.issued) else {
@@ -201,7 +202,7 @@ impl PairsWorker {
         if let Some(tag) = cas::issuer_tag(&ticket) {
             *self.details.issuers.entry(tag.to_owned()).or_default() += 1;
         }
-        let response = validate(harness, validate_at, &service, &ticket).await;
+        let response = validate(harness, validate_url, &service, &ticket).await;
         let now = clock::monotonic();
         self.details.validate.record(now.duration_since(issued_at));
         self.details.pair.record(now.duration_since(due));
@@ -211,8 +212,8 @@ impl PairsWorker {
             return;
         }
         self.details.pairs += 1;
-        if plan.replay_every > 0 && index.is_multiple_of(plan.replay_every) {
-            let replay = validate(harness, replay_at, &service, &ticket).await;
+        if options.replay_every > 0 && index.is_multiple_of(options.replay_every) {
+            let replay = validate(harness, replay_url, &service, &ticket).await;
             verify::replay(tally, &replay, &ticket);
             self.details.replayed += 1;
         }

@@ -110,7 +110,7 @@ impl RaceWorker {
             return;
         };
         let all_nodes: Vec<&NodeInfo> = harness.cluster.nodes.iter().collect();
-        let (responses, time) =
+        let (responses, latency) =
             match validate_concurrently(harness, &all_nodes, &service, &ticket).await {
                 Ok(result) => result,
                 Err(error) => {
@@ -119,7 +119,7 @@ impl RaceWorker {
                     return;
                 }
             };
-        self.details.decided.record(time);
+        self.details.decided.record(latency);
         let winner = verify::race(
             &mut self.tally,
             &responses,
@@ -179,9 +179,9 @@ pub async fn validate_concurrently(
     let mut responses = Vec::new();
     let mut slowest = Duration::ZERO;
     for task in tasks {
-        let (response, time) = task.await.context("a runner ended")?;
+        let (response, latency) = task.await.context("a runner ended")?;
         responses.push(response);
-        slowest = slowest.max(time);
+        slowest = slowest.max(latency);
     }
     Ok((responses, slowest))
 }

@@ -82,8 +82,9 @@ pub async fn run(
                         verify::race(&mut tally, &responses, &ticket, principal).is_some(),
                     );
                 } else {
-                    let succeeded =
-                        |a: &ValidationResponse| matches!(a, ValidationResponse::Success { .. });
+                    let succeeded = |response: &ValidationResponse| {
+                        matches!(response, ValidationResponse::Success { .. })
+                    };
                     both_succeeded += u64::from(responses.iter().all(succeeded));
                 }
             }
@@ -143,8 +144,8 @@ impl ForgedPair<'_> {
             Ok(lease) => lease,
             Err(error) => return ValidationResponse::Failed(error),
         };
-        let extra = Some((self.header.clone(), self.request_id.clone()));
-        validate_on_connection(self.harness, lease, base, service, ticket, extra).await
+        let forged_header = Some((self.header.clone(), self.request_id.clone()));
+        validate_on_connection(self.harness, lease, base, service, ticket, forged_header).await
     }
 }
 

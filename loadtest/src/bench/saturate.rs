@@ -209,12 +209,13 @@ fn format_step(step: &LoadStep) -> String {
 /// evaluated by its completion rate alone.
 fn find_knee(steps: &[LoadStep]) -> Option<&LoadStep> {
     let p99 = |step: &LoadStep| step.result.total.percentile_ms(99.0);
-    let first = steps.iter().map(p99).find(|p99| p99.is_finite())?;
+    let first_p99 = steps.iter().map(p99).find(|p99| p99.is_finite())?;
     let healthy = |step: &&LoadStep| {
         let p99 = p99(step);
         let offered = step.offered_rate.unwrap_or_default();
-        let fast =
-            p99.is_nan() || p99 <= OVERLOAD_MIN_P99_MS || p99 <= OVERLOAD_LATENCY_FACTOR * first;
+        let fast = p99.is_nan()
+            || p99 <= OVERLOAD_MIN_P99_MS
+            || p99 <= OVERLOAD_LATENCY_FACTOR * first_p99;
         step.result.rate() >= MIN_COMPLETED_SHARE * offered && fast
     };
     let healthy = steps.iter().take_while(healthy);
@@ -404,9 +405,9 @@ mod tests {
             &[step_at(100.0, 100, 2)],
             Some(100.0)
         )));
-        let mut none = step_at(0.1, 0, 2);
-        none.result = LoadResult::default();
-        assert!(!record_for(&[none], Some(0.1)).verdict.passed());
+        let mut empty_step = step_at(0.1, 0, 2);
+        empty_step.result = LoadResult::default();
+        assert!(!record_for(&[empty_step], Some(0.1)).verdict.passed());
     }
 
     #[test]

@@ -91,8 +91,10 @@ pub fn submit_url(page_url: &str, action: &str) -> anyhow::Result<String> {
     if target.is_some() && target == origin(page_url) {
         return Ok(url);
     }
-    let host = url.split(['?', '#']).next().unwrap_or_default();
-    bail!("the login form would be sent to another server, {host}; nothing is sent there")
+    let url_without_query = url.split(['?', '#']).next().unwrap_or_default();
+    bail!(
+        "the login form would be sent to another server, {url_without_query}; nothing is sent there"
+    )
 }
 
 /// Joins a form's `action` with the URL of its page.

@@ -125,8 +125,8 @@ pub fn validate_url_at(endpoint: &str, service: &str, ticket: &str) -> String {
 /// Masks a ticket for logs, keeping its prefix, sequence number and last three characters.
 pub fn mask(ticket: &str) -> String {
     let head: Vec<&str> = ticket.splitn(3, '-').take(2).collect();
-    let third = ticket.char_indices().rev().nth(2);
-    let tail = third.map_or(ticket, |(at, _)| &ticket[at..]);
+    let third_last = ticket.char_indices().rev().nth(2);
+    let tail = third_last.map_or(ticket, |(at, _)| &ticket[at..]);
     format!("{}-*****{tail}", head.join("-"))
 }
 

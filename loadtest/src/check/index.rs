@@ -93,9 +93,9 @@ impl HistoryIndex {
     pub(super) fn build(file: &Path, limits: &CheckLimits) -> Result<Self, HistoryError> {
         let mut index = Self::default();
         for line in HistoryReader::open(file)? {
-            let (number, line) = line?;
-            let result = index.add(number, &line, limits);
-            result.map_err(|error| HistoryError::at_line(file, number, error))?;
+            let (line_number, line) = line?;
+            let result = index.add(line_number, &line, limits);
+            result.map_err(|error| HistoryError::at_line(file, line_number, error))?;
         }
         index.windows.close();
         for session in &index.sessions {
@@ -107,11 +107,16 @@ impl HistoryIndex {
         Ok(index)
     }
 
-    fn add(&mut self, number: u64, line: &HistoryLine, limits: &CheckLimits) -> anyhow::Result<()> {
+    fn add(
+        &mut self,
+        line_number: u64,
+        line: &HistoryLine,
+        limits: &CheckLimits,
+    ) -> anyhow::Result<()> {
         match line {
             HistoryLine::Header(header) => self.add_header(header, limits),
             HistoryLine::Nemesis { name, phase, at } => self.windows.add(name, *phase, *at)?,
-            HistoryLine::Call(call) => self.add_call(number, call)?,
+            HistoryLine::Call(call) => self.add_call(line_number, call)?,
             HistoryLine::End => {}
         }
         if self.sessions.len() + self.tickets.len() > limits.entries_max {
@@ -140,18 +145,18 @@ impl HistoryIndex {
         );
     }
 
-    fn add_call(&mut self, number: u64, call: &RecordedCall) -> anyhow::Result<()> {
+    fn add_call(&mut self, line_number: u64, call: &RecordedCall) -> anyhow::Result<()> {
         match (&call.op, &call.outcome, call.ended) {
             (CallOp::Login { user }, CallOutcome::Ok(name), Some(ended)) => {
                 let user = self.strings.intern(user).0;
-                let session = self.session_entry(name, number);
+                let session = self.session_entry(name, line_number);
                 if session.user.replace(user).is_some() {
                     bail!("session {name:?} was logged in before");
                 }
                 session.acknowledged = ended;
             }
             (CallOp::Logout { session }, outcome, ended) => {
-                let session = self.session_entry(session, number);
+                let session = self.session_entry(session, line_number);
                 session.logout_started = session.logout_started.min(call.started);
                 if let (CallOutcome::Ok(_), Some(ended)) = (outcome, ended) {
                     session.logout_acknowledged = session.logout_acknowledged.min(ended);
@@ -159,12 +164,12 @@ impl HistoryIndex {
             }
             (CallOp::Issue { session, service }, CallOutcome::Ok(ticket), Some(ended)) => {
                 let service = self.strings.intern(service).0;
-                let entry = self.session_entry(session, number);
+                let entry = self.session_entry(session, line_number);
                 entry.last_ticket = entry.last_ticket.max(Some(call.started));
                 let session = self.session_ids.intern(session).0;
                 let (id, is_new) = self.ticket_ids.intern(ticket);
                 if !is_new {
-                    self.issued_twice.push((number, id));
+                    self.issued_twice.push((line_number, id));
                     return Ok(());
                 }
                 self.tickets.push(IndexedTicket {
@@ -172,13 +177,13 @@ impl HistoryIndex {
                     service,
                     started: call.started,
                     ended,
-                    line: number,
+                    line: line_number,
                     success_line: 0,
                     single_use: SingleUseTracker::default(),
                 });
             }
             (CallOp::Issue { session, .. }, ..) => {
-                self.session_entry(session, number);
+                self.session_entry(session, line_number);
             }
             _ => {}
         }

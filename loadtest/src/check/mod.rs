@@ -76,10 +76,10 @@ pub fn run(file: &Path, limits: &CheckLimits) -> Result<CheckVerdict, HistoryErr
     let index = index::HistoryIndex::build(file, limits)?;
     let mut checker = rules::RuleChecker::new(index, limits);
     for line in read::HistoryReader::open(file)? {
-        let (number, line) = line?;
+        let (line_number, line) = line?;
         checker
-            .check(number, &line)
-            .map_err(|error| HistoryError::at_line(file, number, error))?;
+            .check(line_number, &line)
+            .map_err(|error| HistoryError::at_line(file, line_number, error))?;
     }
     Ok(checker.finish(file))
 }

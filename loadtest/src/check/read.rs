@@ -40,7 +40,7 @@ impl HistoryError {
 pub struct HistoryReader {
     file: PathBuf,
     input: BufReader<File>,
-    number: u64,
+    line_number: u64,
     state: ReaderState,
     buffer: Vec<u8>,
 }
@@ -67,7 +67,7 @@ impl HistoryReader {
         Ok(Self {
             file: file.to_owned(),
             input: BufReader::with_capacity(1 << 18, input),
-            number: 0,
+            line_number: 0,
             state: ReaderState::Start,
             buffer: Vec::new(),
         })
@@ -97,10 +97,10 @@ impl HistoryReader {
         }
         let text = std::str::from_utf8(&self.buffer).context("not UTF-8")?;
         let (number, line) = HistoryLine::parse(text.trim_end())?;
-        if number != self.number {
+        if number != self.line_number {
             bail!(
                 "\"i\" is {number}, not {}: lines are missing or twice here",
-                self.number
+                self.line_number
             );
         }
         self.state = match (&self.state, &line) {
@@ -124,16 +124,20 @@ impl Iterator for HistoryReader {
         if self.state == ReaderState::Done {
             return None;
         }
-        self.number += 1;
+        self.line_number += 1;
         match self.read_line() {
-            Ok(Some(line)) => Some(Ok((self.number, line))),
+            Ok(Some(line)) => Some(Ok((self.line_number, line))),
             Ok(None) => {
                 self.state = ReaderState::Done;
                 None
             }
             Err(error) => {
                 self.state = ReaderState::Done;
-                Some(Err(HistoryError::at_line(&self.file, self.number, error)))
+                Some(Err(HistoryError::at_line(
+                    &self.file,
+                    self.line_number,
+                    error,
+                )))
             }
         }
     }

@@ -54,7 +54,7 @@ pub(super) struct RuleChecker {
     post_logout: HashMap<(Symbol, String), PostLogoutResponses>,
     /// Sessions that were refused when they should have been known, with the end of the refusal and
     /// the line.
-    invisible: HashMap<Symbol, (u64, u64)>,
+    missing_sessions: HashMap<Symbol, (u64, u64)>,
 }
 
 impl RuleChecker {
@@ -72,7 +72,7 @@ impl RuleChecker {
             processes: HashMap::new(),
             attributes: HashMap::new(),
             post_logout: HashMap::new(),
-            invisible: HashMap::new(),
+            missing_sessions: HashMap::new(),
         }
     }
 
@@ -97,19 +97,19 @@ impl RuleChecker {
     }
 
     fn check_process_order(&mut self, call: &RecordedCall) -> anyhow::Result<()> {
-        let last = self.processes.entry(call.process).or_insert(Some(0));
-        match *last {
+        let last_end = self.processes.entry(call.process).or_insert(Some(0));
+        match *last_end {
             None => bail!(
                 "process {} calls again after an unknown outcome",
                 call.process
             ),
-            Some(last) if call.started < last => bail!(
-                "process {} begins at {} before its last call ended at {last}",
+            Some(last_end) if call.started < last_end => bail!(
+                "process {} begins at {} before its last call ended at {last_end}",
                 call.process,
                 call.started
             ),
             Some(_) => {
-                *last = call.ended;
+                *last_end = call.ended;
                 Ok(())
             }
         }
@@ -211,7 +211,7 @@ impl RuleChecker {
             self.verdict.b1.record_violation(message);
             return;
         }
-        let last = self.invisible.entry(id).or_insert((ended, number));
+        let last = self.missing_sessions.entry(id).or_insert((ended, number));
         if ended > last.0 {
             *last = (ended, number);
         }
@@ -236,18 +236,20 @@ impl RuleChecker {
         let alive_until = ticket.started.saturating_add(self.index.ticket_lifetime);
         let alive_until = alive_until.saturating_sub(self.bounds.tolerance);
         let session = &self.index.sessions[ticket.session as usize];
-        let in_time = |at: u64| at < alive_until && at <= session.logout_started;
-        let fault = self.verdict.b4.entry(label).or_default();
+        let is_valid_at = |at: u64| at < alive_until && at <= session.logout_started;
+        let stats = self.verdict.b4.entry(label).or_default();
         match (&call.outcome, call.ended) {
             (CallOutcome::Ok(user), Some(ended)) => {
-                fault.validations += 1;
+                stats.validations += 1;
                 ticket.single_use.record_success(call.started);
-                let first = std::mem::replace(&mut ticket.success_line, number);
+                let previous_line = std::mem::replace(&mut ticket.success_line, number);
                 self.check_successful_validation(number, call, id, user, ended);
-                if first > 0 {
+                if previous_line > 0 {
                     let message = || {
                         let name = self.index.ticket_name(id);
-                        format!("lines {first} and {number}: ticket {name} was validated twice")
+                        format!(
+                            "lines {previous_line} and {number}: ticket {name} was validated twice"
+                        )
                     };
                     self.verdict.record_violation(SafetyRule::S1, message);
                 } else if !service_matches {
@@ -256,14 +258,14 @@ impl RuleChecker {
                 }
             }
             (CallOutcome::Fail(_), Some(ended)) if service_matches => {
-                fault.validations += 1;
-                if in_time(ended) {
+                stats.validations += 1;
+                if is_valid_at(ended) {
                     ticket.single_use.record_refusal(ended);
                 }
             }
             (CallOutcome::Unknown, _) => {
-                fault.validations += 1;
-                fault.unanswered += 1;
+                stats.validations += 1;
+                stats.unanswered += 1;
                 ticket.single_use.record_possible_use(call.started);
             }
             // A validation for the wrong service consumes the ticket.
@@ -327,15 +329,17 @@ impl RuleChecker {
             self.verdict.record_violation(SafetyRule::S2, message);
         }
         self.check_logouts();
-        let mut invisible: Vec<_> = std::mem::take(&mut self.invisible).into_iter().collect();
+        let mut missing: Vec<_> = std::mem::take(&mut self.missing_sessions)
+            .into_iter()
+            .collect();
         let never_used =
             |(id, _): &&(Symbol, _)| self.index.sessions[*id as usize].last_ticket.is_none();
-        let lost = invisible.iter().filter(never_used).count();
+        let lost = missing.iter().filter(never_used).count();
         let used = self.index.sessions.iter();
         let used = used.filter(|session| session.last_ticket.is_some());
         self.verdict.b3.checked = u64::try_from(used.count() + lost).unwrap_or(u64::MAX);
-        invisible.sort_unstable();
-        for (id, (_, number)) in invisible {
+        missing.sort_unstable();
+        for (id, (_, number)) in missing {
             let message = || {
                 let name = self.index.session_name(id);
                 format!("line {number}: session {name} was lost without a logout")

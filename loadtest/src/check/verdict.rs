@@ -173,8 +173,8 @@ impl CheckVerdict {
         let without_fault: u64 = self
             .b4
             .values()
-            .filter(|f| f.fault_free)
-            .map(|f| f.refused)
+            .filter(|fault| fault.fault_free)
+            .map(|fault| fault.refused)
             .sum();
         let during_faults = self.false_refusals() - without_fault;
         if without_fault > 0 {
@@ -195,7 +195,11 @@ impl CheckVerdict {
 
     /// Formats the verdict for the terminal.
     pub fn to_text(&self) -> String {
-        let calls: Vec<String> = self.calls.iter().map(|(f, n)| format!("{n} {f}")).collect();
+        let calls: Vec<String> = self
+            .calls
+            .iter()
+            .map(|(op, count)| format!("{count} {op}"))
+            .collect();
         let mut text = format!(
             "{}: {} calls ({}), {} without an answer; {} sessions, {} tickets\n",
             self.file,

@@ -23,7 +23,7 @@ pub(super) enum BenchCommand {
         #[command(flatten)]
         common: CommonArgs,
         #[command(flatten)]
-        plan: pairs::PairsOptions,
+        options: pairs::PairsOptions,
         /// Record every call in FILE, for castor-loadtest check
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
@@ -101,15 +101,16 @@ pub(super) async fn run(bench: BenchCommand) -> anyhow::Result<bool> {
     match bench {
         BenchCommand::Pairs {
             common,
-            plan,
+            options,
             history,
         } => {
             let (mut harness, environment) = open_cluster(&common)?;
-            plan.rate
+            options
+                .rate
                 .map(|rate| check_positive("rate", rate))
                 .transpose()?;
             let recorder = start_history(&mut harness, history.as_deref())?;
-            let outcome = pairs::run(&harness, &plan, environment).await?;
+            let outcome = pairs::run(&harness, &options, environment).await?;
             let passed = report_outcome(&outcome, &common.output);
             close_history(recorder, history.as_deref())?;
             passed

@@ -36,7 +36,7 @@ pub(super) struct CompareArgs {
 pub(super) fn run(arguments: &CompareArgs) -> anyhow::Result<bool> {
     let run = RunRecord::read(&arguments.record).map_err(UsageError)?;
     let audit = read_limited(&arguments.audit, MAX_AUDIT_REPORT_BYTES).map_err(UsageError)?;
-    let (table, warnings, same) = day_record::compare(&run, &audit).map_err(UsageError)?;
+    let (table, warnings, counts_match) = day_record::compare(&run, &audit).map_err(UsageError)?;
     println!("{}\n", table.title);
     print_row(&table.columns);
     for row in &table.rows {
@@ -45,8 +45,15 @@ pub(super) fn run(arguments: &CompareArgs) -> anyhow::Result<bool> {
     for warning in warnings {
         print_status(&format!("audit report: {warning}"));
     }
-    println!("{}", if same { "the same" } else { "DIFFERENT" });
-    Ok(same)
+    println!(
+        "{}",
+        if counts_match {
+            "the same"
+        } else {
+            "DIFFERENT"
+        }
+    );
+    Ok(counts_match)
 }
 
 fn format_cell(cell: &TableCell) -> String {

@@ -17,7 +17,7 @@ pub(super) struct RunningClusterArgs {
     #[command(flatten)]
     common: CommonArgs,
     #[command(flatten)]
-    plan: faults::FaultOptions,
+    options: faults::FaultOptions,
     /// Write PREFIX.json (the record of the run), PREFIX.md and PREFIX.html
     #[arg(long, value_name = "PREFIX")]
     report: Option<PathBuf>,
@@ -104,12 +104,12 @@ pub(super) async fn run(command: FaultsCommand) -> anyhow::Result<bool> {
     }) = &command;
     let (mut harness, environment) = open_cluster(&arguments.common)?;
     let recorder = start_history(&mut harness, arguments.history.as_deref())?;
-    let plan = faults::FaultOptions {
+    let options = faults::FaultOptions {
         seed: environment.seed,
-        ..arguments.plan.clone()
+        ..arguments.options.clone()
     };
-    check_positive("rate", plan.pairs_per_second)?;
-    check_positive("sign-ins", plan.sign_ins_per_second)?;
+    check_positive("rate", options.pairs_per_second)?;
+    check_positive("sign-ins", options.sign_ins_per_second)?;
     let test = match &command {
         FaultsCommand::Kill { .. } => FaultTest::Kill,
         FaultsCommand::Stop { seconds, .. } => FaultTest::Stop(Duration::from_secs(*seconds)),
@@ -118,7 +118,7 @@ pub(super) async fn run(command: FaultsCommand) -> anyhow::Result<bool> {
             repetitions: *times,
         }),
     };
-    let report = faults::run(&harness, &plan, test, environment).await?;
+    let report = faults::run(&harness, &options, test, environment).await?;
     close_history(recorder, arguments.history.as_deref())?;
     output_report(&report, arguments)?;
     Ok(report.passed)

@@ -31,11 +31,11 @@ pub(super) struct SiteArgs {
 
 impl SiteArgs {
     fn plan(&self) -> anyhow::Result<NemesisOptions> {
-        let mut plan = self.plan.clone();
+        let mut options = self.plan.clone();
         for name in &self.names {
             match Nemesis::from_str(name, false) {
-                Ok(nemesis) => plan.names.push(nemesis),
-                Err(_) if name == "all" => plan.names.extend(Nemesis::value_variants()),
+                Ok(nemesis) => options.names.push(nemesis),
+                Err(_) if name == "all" => options.names.extend(Nemesis::value_variants()),
                 Err(_) => {
                     let names = Nemesis::value_variants()
                         .iter()
@@ -45,27 +45,28 @@ impl SiteArgs {
                 }
             }
         }
-        let castor = std::path::absolute(&plan.castor)?;
-        if plan.castor.components().count() > 1 || castor.exists() {
-            plan.castor = castor;
+        let castor = std::path::absolute(&options.castor)?;
+        if options.castor.components().count() > 1 || castor.exists() {
+            options.castor = castor;
         }
-        plan.seed.get_or_insert_with(clock::fresh_seed);
-        super::check_positive("rate", plan.rate)?;
-        plan.races
+        options.seed.get_or_insert_with(clock::fresh_seed);
+        super::check_positive("rate", options.rate)?;
+        options
+            .races
             .map(|rate| super::check_positive("races", rate))
             .transpose()?;
-        Ok(plan)
+        Ok(options)
     }
 }
 
 /// Must be called outside an async runtime, because threads inherit the network namespace of their
 /// creator.
 pub(super) fn run(arguments: &SiteArgs, output: &OutputArgs) -> anyhow::Result<bool> {
-    let plan = arguments.plan().map_err(super::UsageError)?;
-    let seed = plan.seed.unwrap_or_default();
+    let options = arguments.plan().map_err(super::UsageError)?;
+    let seed = options.seed.unwrap_or_default();
     let environment = RunEnvironment::detect(seed);
     let dir = SiteDir::create()?;
-    let hosts = VirtualHosts::create(plan.nodes + 1, seed)?;
+    let hosts = VirtualHosts::create(options.nodes + 1, seed)?;
     hosts.enter()?;
     let runtime = tokio::runtime::Runtime::new().context("no runtime")?;
     let started = clock::monotonic();
@@ -73,7 +74,7 @@ pub(super) fn run(arguments: &SiteArgs, output: &OutputArgs) -> anyhow::Result<b
     let completion = runtime.block_on(async {
         let stop = StopSignal::on_signals()?;
         tokio::select! {
-            result = run::run_all(&hosts, &plan, &dir.0, &report) => result?,
+            result = run::run_all(&hosts, &options, &dir.0, &report) => result?,
             () = stop.wait() => {}
         }
         anyhow::Ok(stop.completion())

@@ -93,7 +93,7 @@ impl LoadWindow {
 
 impl BackgroundLoad {
     /// Starts the load over these sessions.
-    pub fn start(harness: &Harness, plan: FaultLoadPlan, sessions: Vec<VirtualUser>) -> Self {
+    pub fn start(harness: &Harness, options: FaultLoadPlan, sessions: Vec<VirtualUser>) -> Self {
         let shared = Arc::new(LoadState {
             harness: harness.clone(),
             sessions: Mutex::new(sessions),
@@ -104,16 +104,19 @@ impl BackgroundLoad {
         let pairs = (0..PAIR_WORKERS).map(|_| PairWorker(Arc::clone(&shared)));
         let logins = (0..LOGIN_WORKERS).map(|_| LoginWorker(Arc::clone(&shared)));
         let probes = harness.history.is_enabled().then(|| {
-            let plan = probes::ProbePlan {
+            let options = probes::ProbePlan {
                 per_second: PROBES_PER_SECOND,
                 expired_after: EXPIRED_TICKET_AGE,
-                seed: plan.seed,
+                seed: options.seed,
             };
-            NegativeProbes::start(harness, plan, u64::MAX)
+            NegativeProbes::start(harness, options, u64::MAX)
         });
         Self {
-            pairs: WorkerPool::start(RequestSchedule::new(Some(plan.pairs_per_second)), pairs),
-            logins: WorkerPool::start(RequestSchedule::new(Some(plan.logins_per_second)), logins),
+            pairs: WorkerPool::start(RequestSchedule::new(Some(options.pairs_per_second)), pairs),
+            logins: WorkerPool::start(
+                RequestSchedule::new(Some(options.logins_per_second)),
+                logins,
+            ),
             shared,
             probes,
         }

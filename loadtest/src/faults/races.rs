@@ -144,21 +144,21 @@ impl RaceState {
 impl RaceCounts {
     /// `responses` is `None` if the race did not start.
     fn record(&mut self, responses: Option<&[ValidationResponse]>, may_fail: bool) {
-        let before = self.undecided + self.not_started;
+        let failures_before = self.undecided + self.not_started;
         let valid =
             |response: &&ValidationResponse| matches!(response, ValidationResponse::Success { .. });
         let refused =
             |response: &ValidationResponse| matches!(response, ValidationResponse::Refused { .. });
-        match responses.map(|all| (all.iter().filter(valid).count(), all)) {
+        match responses.map(|responses| (responses.iter().filter(valid).count(), responses)) {
             None => self.not_started += 1,
-            Some((0, all)) if all.iter().all(refused) => self.refused += 1,
+            Some((0, responses)) if responses.iter().all(refused) => self.refused += 1,
             Some((0, _)) => self.undecided += 1,
             Some((1, _)) => self.won += 1,
             Some(_) => self.accepted_twice += 1,
         }
         if !may_fail {
             self.required += 1;
-            self.required_failures += self.undecided + self.not_started - before;
+            self.required_failures += self.undecided + self.not_started - failures_before;
         }
     }
 }

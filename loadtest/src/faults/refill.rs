@@ -134,10 +134,10 @@ impl RunningCluster<'_> {
             .await
             .context("the first node does not report its number of sessions")?;
         let node = self.processes[index].node.clone();
-        let nemesis = format!("start {}", node.name);
-        self.runner.mark_fault(&nemesis, FaultPhase::Begin);
+        let fault_name = format!("start {}", node.name);
+        self.runner.mark_fault(&fault_name, FaultPhase::Begin);
         let mut result = self.watch_bootstrap(index, donor).await?;
-        self.runner.mark_fault(&nemesis, FaultPhase::End);
+        self.runner.mark_fault(&fault_name, FaultPhase::End);
         result.sessions = self
             .session_count(index)
             .await
@@ -230,8 +230,8 @@ impl RunningCluster<'_> {
 }
 
 async fn fetch_status(harness: &Harness, node: &NodeInfo) -> Option<Value> {
-    let call = HttpRequest::get(format!("{}/status", node.ops_url));
-    let response = harness.client.call(call).await.ok()?;
+    let request = HttpRequest::get(format!("{}/status", node.ops_url));
+    let response = harness.client.call(request).await.ok()?;
     serde_json::from_slice(&response.body).ok()
 }
 

@@ -80,12 +80,14 @@ pub struct FaultStep {
 impl FaultStep {
     /// Records when logins recovered from a fault at `since`. The step fails if this took longer
     /// than [`MAX_LOGIN_OUTAGE`].
-    pub fn record_login_recovery(&mut self, since: Instant, first: Option<Duration>) {
-        self.sign_in_after_ms = first.map(millis);
-        let last = self.window.failed_logins.iter().max();
-        let until = last.map_or(Duration::ZERO, |last| last.saturating_duration_since(since));
+    pub fn record_login_recovery(&mut self, since: Instant, first_success: Option<Duration>) {
+        self.sign_in_after_ms = first_success.map(millis);
+        let last_failure = self.window.failed_logins.iter().max();
+        let until = last_failure.map_or(Duration::ZERO, |last_failure| {
+            last_failure.saturating_duration_since(since)
+        });
         self.sign_ins_failed_until_ms = millis(until);
-        if first.is_none_or(|time| time > MAX_LOGIN_OUTAGE) || until > MAX_LOGIN_OUTAGE {
+        if first_success.is_none_or(|time| time > MAX_LOGIN_OUTAGE) || until > MAX_LOGIN_OUTAGE {
             self.failures.push(format!(
                 "new logins did not work {MAX_LOGIN_OUTAGE:?} after the loss"
             ));
@@ -106,8 +108,8 @@ impl FaultStep {
                 "{refused} live tickets refused although a majority was up"
             ));
         }
-        let other = self.window.tally.incorrect_count() - refused;
-        if other > 0 {
+        let incorrect = self.window.tally.incorrect_count() - refused;
+        if incorrect > 0 {
             self.failures.push(format!(
                 "false answers: {}",
                 self.window.tally.failure_summary()
@@ -208,8 +210,8 @@ impl FaultReport {
             if step.failures.is_empty() {
                 tolerated += step.window.tally.failure_count();
             }
-            let message = step.failures.iter();
-            failures.extend(message.map(|failure| format!("{}: {failure}", step.name)));
+            let messages = step.failures.iter();
+            failures.extend(messages.map(|failure| format!("{}: {failure}", step.name)));
         }
         RunVerdict {
             tolerated,
@@ -250,7 +252,7 @@ impl FaultReport {
     fn steps_table(&self) -> ReportTable {
         ReportTable::from_items("Steps", &self.steps, |step| {
             let tally = &step.window.tally;
-            let pair =
+            let latency =
                 |percentile| TableCell::from(step.window.pair_time.percentile_ms(percentile));
             let failing = step.sign_ins_failed_until_ms;
             [
@@ -263,9 +265,9 @@ impl FaultReport {
                 ("no answer", tally.count(FailureKind::NoResponse).into()),
                 ("allowed, %", step.budget.percent().into()),
                 ("pairs right", step.window.pairs.into()),
-                ("pair p50, ms", pair(50.0)),
-                ("pair p99, ms", pair(99.0)),
-                ("slowest, ms", pair(100.0)),
+                ("pair p50, ms", latency(50.0)),
+                ("pair p99, ms", latency(99.0)),
+                ("slowest, ms", latency(100.0)),
                 ("first login after, ms", step.sign_in_after_ms.into()),
                 ("logins failing until, ms", failing.into()),
                 ("ready after, ms", step.ready_after_ms.into()),

@@ -29,13 +29,17 @@ mod tests {
 
     #[test]
     fn pseudonyms_are_distinct_and_hide_the_ticket() {
-        let names = Pseudonymizer::default();
-        let name = names.ticket("ST-12-secretsecret-ab12cd34");
-        assert!(name.starts_with("ST-12~") && !name.contains("secret") && !name.contains("ab12"));
-        assert_eq!(name, names.ticket("ST-12-secretsecret-ab12cd34"));
-        assert_ne!(name, names.ticket("ST-12-secretsecreT-ab12cd34"));
+        let pseudonyms = Pseudonymizer::default();
+        let pseudonym = pseudonyms.ticket("ST-12-secretsecret-ab12cd34");
+        assert!(
+            pseudonym.starts_with("ST-12~")
+                && !pseudonym.contains("secret")
+                && !pseudonym.contains("ab12")
+        );
+        assert_eq!(pseudonym, pseudonyms.ticket("ST-12-secretsecret-ab12cd34"));
+        assert_ne!(pseudonym, pseudonyms.ticket("ST-12-secretsecreT-ab12cd34"));
         assert_ne!(
-            name,
+            pseudonym,
             Pseudonymizer::default().ticket("ST-12-secretsecret-ab12cd34")
         );
     }

@@ -111,10 +111,10 @@ fn parse_set_cookie(header: &str, request_path: &str) -> Option<(Cookie, bool)> 
 }
 
 /// RFC 6265, 5.1.4.
-fn path_matches(request: &str, cookie: &str) -> bool {
-    request == cookie
-        || (request.starts_with(cookie)
-            && (cookie.ends_with('/') || request[cookie.len()..].starts_with('/')))
+fn path_matches(request_path: &str, cookie_path: &str) -> bool {
+    request_path == cookie_path
+        || (request_path.starts_with(cookie_path)
+            && (cookie_path.ends_with('/') || request_path[cookie_path.len()..].starts_with('/')))
 }
 
 #[cfg(test)]

@@ -76,14 +76,14 @@ impl HttpRequest {
             .iter()
             .map(|(name, value)| format!("{}={}", encode(name), encode(value)))
             .collect();
-        let mut call = Self::get(url);
-        call.method = Method::POST;
-        call.body = Bytes::from(body.join("&"));
-        call.headers.insert(
+        let mut request = Self::get(url);
+        request.method = Method::POST;
+        request.body = Bytes::from(body.join("&"));
+        request.headers.insert(
             header::CONTENT_TYPE,
             header::HeaderValue::from_static("application/x-www-form-urlencoded"),
         );
-        call
+        request
     }
 }
 
@@ -184,12 +184,12 @@ impl HttpClient {
     /// # Errors
     /// Fails if no complete response arrives. After `Broken` or `Timeout`, the server may have
     /// processed the request.
-    pub async fn call(&self, call: HttpRequest) -> Result<HttpResponse, CallError> {
-        let work = async {
-            let lease = self.acquire(&call.url).await?;
-            self.exchange(lease, call).await
+    pub async fn call(&self, request: HttpRequest) -> Result<HttpResponse, CallError> {
+        let future = async {
+            let lease = self.acquire(&request.url).await?;
+            self.exchange(lease, request).await
         };
-        self.with_timeout(work).await
+        self.with_timeout(future).await
     }
 
     /// Opens or takes a connection for `url`, so that a later [`HttpClient::send`] costs no
@@ -215,9 +215,9 @@ impl HttpClient {
 
     async fn with_timeout<T>(
         &self,
-        work: impl Future<Output = Result<T, CallError>>,
+        future: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        let result = tokio::time::timeout(self.timeout, work).await;
+        let result = tokio::time::timeout(self.timeout, future).await;
         result.unwrap_or(Err(CallError::Timeout))
     }
 
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn form_fields_are_encoded() {
-        let call = HttpRequest::post_form("http://h/", &[("a b".into(), "x&y=ü".into())]);
-        assert_eq!(call.body, "a%20b=x%26y%3D%C3%BC");
+        let request = HttpRequest::post_form("http://h/", &[("a b".into(), "x&y=ü".into())]);
+        assert_eq!(request.body, "a%20b=x%26y%3D%C3%BC");
     }
 }

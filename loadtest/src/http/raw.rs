@@ -112,17 +112,18 @@ impl RawConnection {
         let response =
             tokio::time::timeout(self.timeout, self.round_trip(&mut stream, request)).await;
         let response = response.map_err(|_| CallError::Timeout)?;
-        let (frame, head, body) = response.map_err(|error| CallError::Broken(error.to_string()))?;
-        if !frame.close {
+        let (framing, head_len, body) =
+            response.map_err(|error| CallError::Broken(error.to_string()))?;
+        if !framing.close {
             self.stream = Some(stream);
         }
-        let body = match frame.body {
+        let body = match framing.body {
             BodyFraming::Chunked => self.body.as_slice(),
             _ => self.buffer.get(body.0..body.1).unwrap_or_default(),
         };
         Ok(RawResponse {
-            status: frame.status,
-            head: self.buffer.get(..head).unwrap_or_default(),
+            status: framing.status,
+            head: self.buffer.get(..head_len).unwrap_or_default(),
             body,
         })
     }
@@ -134,7 +135,7 @@ impl RawConnection {
     ) -> anyhow::Result<ResponseLayout> {
         stream.write_all(request).await?;
         let mut scanned = 0;
-        let head = loop {
+        let head_len = loop {
             let filled = self.buffer.get(..self.filled).unwrap_or_default();
             if let Some(at) = find_head_end(filled, scanned) {
                 break at;
@@ -147,15 +148,15 @@ impl RawConnection {
                 bail!("the connection ended before the answer");
             }
         };
-        let frame = parse_framing(self.buffer.get(..head).unwrap_or_default())?;
-        let end = match frame.body {
+        let framing = parse_framing(self.buffer.get(..head_len).unwrap_or_default())?;
+        let end = match framing.body {
             BodyFraming::Length(length) => {
-                while self.filled < head + length {
+                while self.filled < head_len + length {
                     if self.fill_buffer(stream).await? == 0 {
                         bail!("the connection ended within the answer");
                     }
                 }
-                head + length
+                head_len + length
             }
             BodyFraming::UntilClose => {
                 while self.fill_buffer(stream).await? > 0 {}
@@ -163,7 +164,7 @@ impl RawConnection {
             }
             BodyFraming::Chunked => loop {
                 self.body.clear();
-                let rest = self.buffer.get(head..self.filled).unwrap_or_default();
+                let rest = self.buffer.get(head_len..self.filled).unwrap_or_default();
                 if decode_chunks(rest, &mut self.body)? {
                     break self.filled;
                 }
@@ -175,7 +176,7 @@ impl RawConnection {
         if end < self.filled {
             bail!("more bytes than the answer has");
         }
-        Ok((frame, head, (head, end)))
+        Ok((framing, head_len, (head_len, end)))
     }
 
     async fn fill_buffer(&mut self, stream: &mut Box<dyn Transport>) -> anyhow::Result<usize> {
@@ -218,7 +219,7 @@ fn parse_framing(head: &[u8]) -> anyhow::Result<Framing> {
         .and_then(|rest| std::str::from_utf8(rest.get(..3)?).ok())
         .and_then(|digits| digits.parse::<u16>().ok())
         .context("no HTTP/1.1 answer")?;
-    let mut frame = Framing {
+    let mut framing = Framing {
         status,
         body: BodyFraming::UntilClose,
         close: false,
@@ -233,9 +234,9 @@ fn parse_framing(head: &[u8]) -> anyhow::Result<Framing> {
                         .and_then(|text| text.parse::<usize>().ok())
                         .filter(|length| *length <= MAX_BODY_BYTES)
                         .context("a Content-Length that is none or too large")?;
-                    frame.body = BodyFraming::Length(length);
+                    framing.body = BodyFraming::Length(length);
                 } else if let Some(value) = header_value(line, "connection") {
-                    frame.close = value.eq_ignore_ascii_case(b"close");
+                    framing.close = value.eq_ignore_ascii_case(b"close");
                 }
             }
             Some(b't' | b'T') => {
@@ -243,20 +244,20 @@ fn parse_framing(head: &[u8]) -> anyhow::Result<Framing> {
                     if !value.eq_ignore_ascii_case(b"chunked") {
                         bail!("an unknown Transfer-Encoding");
                     }
-                    frame.body = BodyFraming::Chunked;
+                    framing.body = BodyFraming::Chunked;
                 }
             }
             _ => {}
         }
     }
-    match (status, frame.body) {
-        (204 | 304, _) => frame.body = BodyFraming::Length(0),
-        (_, BodyFraming::UntilClose) if !frame.close => {
+    match (status, framing.body) {
+        (204 | 304, _) => framing.body = BodyFraming::Length(0),
+        (_, BodyFraming::UntilClose) if !framing.close => {
             bail!("an answer without a length");
         }
         _ => {}
     }
-    Ok(frame)
+    Ok(framing)
 }
 
 /// Appends the chunks to `body`. Returns true once the last chunk has arrived.

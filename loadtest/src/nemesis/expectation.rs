@@ -53,7 +53,11 @@ impl ImpactTolerance {
 }
 
 impl ImpactExpectation {
-    pub(super) fn new(nemesis: Nemesis, plan: &NemesisOptions, logins: Option<LoginPlan>) -> Self {
+    pub(super) fn new(
+        nemesis: Nemesis,
+        options: &NemesisOptions,
+        logins: Option<LoginPlan>,
+    ) -> Self {
         let mut protocols = vec![LoginProtocol::Cas];
         if logins.is_some() {
             protocols.extend([LoginProtocol::Oidc, LoginProtocol::Saml]);
@@ -63,8 +67,8 @@ impl ImpactExpectation {
         }
         Self {
             nemesis,
-            tolerance: ImpactTolerance::for_nemesis(nemesis, plan.nodes),
-            duration: plan.duration,
+            tolerance: ImpactTolerance::for_nemesis(nemesis, options.nodes),
+            duration: options.duration,
             protocols,
         }
     }
@@ -83,19 +87,19 @@ impl ImpactExpectation {
     /// each kind of violation.
     pub(super) fn check(
         &self,
-        before: &[ImpactEvent],
-        since: &[ImpactEvent],
+        before_fault: &[ImpactEvent],
+        since_fault: &[ImpactEvent],
         fault_start: Instant,
     ) -> Vec<String> {
-        let mut lines = Vec::new();
-        if let Some(event) = before
+        let mut messages = Vec::new();
+        if let Some(event) = before_fault
             .iter()
             .find(|event| event.effect != UserEffect::Served)
         {
-            lines.push(format!("before the fault: {event}"));
+            messages.push(format!("before the fault: {event}"));
         }
         let mut violations: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
-        for event in since
+        for event in since_fault
             .iter()
             .filter(|event| !self.allows(event, fault_start))
         {
@@ -105,7 +109,7 @@ impl ImpactExpectation {
         for (message, times) in violations {
             let [first, last] = [times.iter().min(), times.iter().max()]
                 .map(|time| time.map_or(0.0, Duration::as_secs_f64));
-            lines.push(format!(
+            messages.push(format!(
                 "{message}: {} times, from {first:.1} s to {last:.1} s",
                 times.len()
             ));
@@ -114,11 +118,11 @@ impl ImpactExpectation {
             let is_served = |event: &ImpactEvent| {
                 event.protocol == *protocol && event.effect == UserEffect::Served
             };
-            if self.tolerance != ImpactTolerance::Anything && !since.iter().any(is_served) {
-                lines.push(format!("{protocol}: no login succeeded"));
+            if self.tolerance != ImpactTolerance::Anything && !since_fault.iter().any(is_served) {
+                messages.push(format!("{protocol}: no login succeeded"));
             }
         }
-        lines
+        messages
     }
 
     fn allows(&self, event: &ImpactEvent, fault_start: Instant) -> bool {

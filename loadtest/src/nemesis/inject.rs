@@ -49,7 +49,7 @@ pub(super) fn minority(nodes: usize) -> std::ops::Range<usize> {
 pub(super) struct FaultInjector<'a, 'b> {
     pub(super) site: &'a mut TestSite<'b>,
     pub(super) readiness: &'a ReadinessWatcher,
-    pub(super) plan: &'a NemesisOptions,
+    pub(super) options: &'a NemesisOptions,
     pub(super) harness: &'a Harness,
     /// Latencies that `slow-line` measured.
     pub(super) link_samples: Vec<LinkDelaySample>,
@@ -57,20 +57,20 @@ pub(super) struct FaultInjector<'a, 'b> {
 
 /// Prepares what a fault needs before the nodes are started.
 pub(super) fn prepare(
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     site: &mut TestSite<'_>,
 ) -> anyhow::Result<()> {
     match nemesis {
-        _ if nemesis.has_sites() => two_sites::prepare(plan, nemesis, site),
+        _ if nemesis.has_sites() => two_sites::prepare(options, nemesis, site),
         Nemesis::RollingUpgrade => {
-            for index in 0..plan.nodes {
-                site.node(index)?.program.clone_from(&plan.before);
+            for index in 0..options.nodes {
+                site.node(index)?.program.clone_from(&options.before);
             }
             Ok(())
         }
         Nemesis::SlowDns => site.use_slow_dns(),
-        Nemesis::UnreadLog => (0..plan.nodes).try_for_each(|index| site.log_into_pipe(index)),
+        Nemesis::UnreadLog => (0..options.nodes).try_for_each(|index| site.log_into_pipe(index)),
         Nemesis::ClockAhead | Nemesis::ClockBehind => {
             if !std::path::Path::new(FAKETIME_LIBRARY).exists() {
                 bail!(
@@ -95,10 +95,10 @@ pub(super) fn prepare(
 impl FaultInjector<'_, '_> {
     /// Injects the fault, waits, and removes it.
     pub(super) async fn inject(&mut self, nemesis: Nemesis) -> anyhow::Result<()> {
-        let before = self.site.switch().counters().lost.load(Ordering::Relaxed);
+        let lost_before = self.site.switch().counters().lost.load(Ordering::Relaxed);
         self.apply_and_heal(nemesis).await?;
-        let after = self.site.switch().counters().lost.load(Ordering::Relaxed);
-        if nemesis.drops_frames() && after == before {
+        let lost_after = self.site.switch().counters().lost.load(Ordering::Relaxed);
+        if nemesis.drops_frames() && lost_after == lost_before {
             bail!("the switch lost no frame: nothing was tested");
         }
         Ok(())
@@ -107,7 +107,10 @@ impl FaultInjector<'_, '_> {
     async fn apply_and_heal(&mut self, nemesis: Nemesis) -> anyhow::Result<()> {
         match nemesis {
             Nemesis::KillOne => self.kill(&[VICTIM]).await,
-            Nemesis::KillTwo => self.kill(&[VICTIM, second_victim(self.plan.nodes)]).await,
+            Nemesis::KillTwo => {
+                self.kill(&[VICTIM, second_victim(self.options.nodes)])
+                    .await
+            }
             Nemesis::RollingRestart => self.rolling_restart().await,
             Nemesis::RollingUpgrade => self.rolling_upgrade().await,
             Nemesis::Pause => self.pause().await,
@@ -136,7 +139,7 @@ impl FaultInjector<'_, '_> {
     }
 
     pub(super) fn all_nodes(&self) -> Vec<usize> {
-        (0..self.plan.nodes).collect()
+        (0..self.options.nodes).collect()
     }
 
     pub(super) fn all_nodes_except(&self, excluded: &[usize]) -> Vec<usize> {
@@ -145,7 +148,7 @@ impl FaultInjector<'_, '_> {
     }
 
     pub(super) async fn hold_fault(&self) {
-        clock::sleep(self.plan.duration).await;
+        clock::sleep(self.options.duration).await;
     }
 
     /// From now on, one of the nodes other than `victims` must be ready.
@@ -205,7 +208,7 @@ impl FaultInjector<'_, '_> {
         clock::sleep(PAUSE_DURATION).await;
         self.site.process(VICTIM)?.signal(Signal::CONT)?;
         self.site.wait_until_ready(VICTIM).await?;
-        clock::sleep(self.plan.duration.saturating_sub(PAUSE_DURATION)).await;
+        clock::sleep(self.options.duration.saturating_sub(PAUSE_DURATION)).await;
         Ok(())
     }
 
@@ -251,7 +254,7 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn split(&mut self) -> anyhow::Result<()> {
-        let minority: Vec<usize> = minority(self.plan.nodes).collect();
+        let minority: Vec<usize> = minority(self.options.nodes).collect();
         self.readiness
             .set_groups(&[self.all_nodes_except(&minority), minority.clone()]);
         self.cut(&minority, false, true);
@@ -263,7 +266,7 @@ impl FaultInjector<'_, '_> {
     async fn cut_pair(&mut self) -> anyhow::Result<()> {
         self.readiness.set_groups(&[self.all_nodes()]);
         let first = TestSite::ports(&[VICTIM]);
-        let second = TestSite::ports(&[second_victim(self.plan.nodes)]);
+        let second = TestSite::ports(&[second_victim(self.options.nodes)]);
         self.cut_between(&first, &second, true);
         self.hold_fault().await;
         self.cut_between(&first, &second, false);
@@ -284,7 +287,7 @@ impl FaultInjector<'_, '_> {
 
     /// The new node joins when the firewall opens, and then leaves, so that the same checks apply as after other faults.
     async fn start_behind_firewall(&mut self) -> anyhow::Result<()> {
-        let new_node = self.plan.nodes;
+        let new_node = self.options.nodes;
         self.readiness.set_groups(&[self.all_nodes()]);
         self.cut(&[new_node], false, true);
         self.site.start(new_node)?;
@@ -303,7 +306,7 @@ impl FaultInjector<'_, '_> {
         ports: &[usize],
     ) -> anyhow::Result<()> {
         self.require_ready_except(nodes);
-        let others: Vec<usize> = (0..=TestSite::port(self.plan.nodes))
+        let others: Vec<usize> = (0..=TestSite::port(self.options.nodes))
             .filter(|port| !ports.contains(port))
             .collect();
         self.cut_between(ports, &others, true);
@@ -336,7 +339,7 @@ impl FaultInjector<'_, '_> {
         // A supervisor gives a new process an empty pipe.
         self.site.log_pipe(VICTIM)?.drain();
         self.site.start(VICTIM)?;
-        clock::sleep(self.plan.duration.saturating_sub(UNREAD_BEFORE_KILL)).await;
+        clock::sleep(self.options.duration.saturating_sub(UNREAD_BEFORE_KILL)).await;
         for index in self.all_nodes() {
             self.site.log_pipe(index)?.resume();
         }
@@ -360,7 +363,7 @@ impl FaultInjector<'_, '_> {
 
     async fn flap(&mut self) -> anyhow::Result<()> {
         self.require_ready_except(&[VICTIM]);
-        let deadline = clock::monotonic() + self.plan.duration;
+        let deadline = clock::monotonic() + self.options.duration;
         while clock::monotonic() < deadline {
             self.cut(&[VICTIM], false, true);
             clock::sleep(FLAP_INTERVAL).await;
@@ -374,7 +377,7 @@ impl FaultInjector<'_, '_> {
     /// they exist only in memory.
     async fn start_together(&mut self) -> anyhow::Result<()> {
         self.readiness.set_groups(&[]);
-        for attempt in 1..=self.plan.starts {
+        for attempt in 1..=self.options.starts {
             self.terminate(&self.all_nodes(), Signal::KILL).await?;
             self.site
                 .start_and_wait(&self.all_nodes())
@@ -402,18 +405,18 @@ impl FaultInjector<'_, '_> {
 
     async fn fd_limit(&mut self) -> anyhow::Result<()> {
         self.require_ready_except(&[VICTIM]);
-        let pid = self.site.process(VICTIM)?.raw_pid()?;
+        let pid = self.site.process(VICTIM)?.pid()?;
         let limit = Rlimit {
             current: Some(FD_LIMIT),
             maximum: read_hard_fd_limit(pid)?,
         };
-        let before = prlimit(Some(pid), Resource::Nofile, limit).context("prlimit")?;
+        let previous_limit = prlimit(Some(pid), Resource::Nofile, limit).context("prlimit")?;
         self.hold_fault().await;
         if self.site.accepts_connections(VICTIM).await? {
             bail!("{FD_LIMIT} files were enough for a new connection: nothing was tested");
         }
-        let pid = self.site.process(VICTIM)?.raw_pid()?;
-        prlimit(Some(pid), Resource::Nofile, before).context("prlimit")?;
+        let pid = self.site.process(VICTIM)?.pid()?;
+        prlimit(Some(pid), Resource::Nofile, previous_limit).context("prlimit")?;
         self.site.wait_until_ready(VICTIM).await
     }
 
@@ -423,7 +426,7 @@ impl FaultInjector<'_, '_> {
         self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;
         self.site.limit_memory(VICTIM, MEMORY_LIMIT_BYTES)?;
-        let deadline = clock::monotonic() + self.plan.duration;
+        let deadline = clock::monotonic() + self.options.duration;
         let mut killed = 0_u32;
         while clock::monotonic() < deadline {
             self.site.start(VICTIM)?;
@@ -457,7 +460,7 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn add_remove(&mut self) -> anyhow::Result<()> {
-        let new_node = self.plan.nodes;
+        let new_node = self.options.nodes;
         self.readiness.set_groups(&[self.all_nodes()]);
         self.site.start_and_wait(&[new_node]).await?;
         let mut members = self.all_nodes();

@@ -50,20 +50,20 @@ const SESSION_LIFETIME_MS: u64 = 8 * 3_600_000;
 /// Fails if a cluster cannot be created. Failures during a fault go into the report.
 pub async fn run_all(
     hosts: &VirtualHosts,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     dir: &Path,
     report: &Mutex<NemesisReport>,
 ) -> anyhow::Result<()> {
-    for nemesis in &plan.names {
+    for nemesis in &options.names {
         let (name, help) = nemesis.name_and_help();
-        if let Some(requirement) = plan.unmet_requirement(*nemesis) {
+        if let Some(requirement) = options.unmet_requirement(*nemesis) {
             let reason = format!("{name} needs {requirement}");
             print_status(&reason);
             lock(report).skipped.push(format!("Skipped: {reason}."));
             continue;
         }
         print_status(&format!("{name}: {help}"));
-        let outcome = run_one(hosts, plan, *nemesis, &dir.join(&name)).await;
+        let outcome = run_one(hosts, options, *nemesis, &dir.join(&name)).await;
         let outcome = outcome.context(name)?;
         print_status(outcome.to_text().trim_end());
         lock(report).push(outcome);
@@ -73,54 +73,64 @@ pub async fn run_all(
 
 async fn run_one(
     hosts: &VirtualHosts,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     dir: &Path,
 ) -> anyhow::Result<NemesisOutcome> {
     hosts.switch().heal();
-    let (has_spare, seed) = (nemesis.needs_spare_host(), plan.seed.unwrap_or_default());
-    let mut site = TestSite::create(hosts, dir, &plan.castor, plan.nodes, has_spare, seed)?;
-    let outcome = match start_cluster(&mut site, plan, nemesis).await {
-        Ok(()) => run_on_site(&mut site, plan, nemesis, dir).await,
+    let (has_spare, seed) = (nemesis.needs_spare_host(), options.seed.unwrap_or_default());
+    let mut site = TestSite::create(hosts, dir, &options.castor, options.nodes, has_spare, seed)?;
+    let outcome = match start_cluster(&mut site, options, nemesis).await {
+        Ok(()) => run_on_site(&mut site, options, nemesis, dir).await,
         Err(error) => Err(error),
     };
-    save_logs(plan, nemesis, dir, plan.nodes + usize::from(has_spare));
+    save_logs(
+        options,
+        nemesis,
+        dir,
+        options.nodes + usize::from(has_spare),
+    );
     site.stop().await;
     outcome
 }
 
 async fn run_on_site(
     site: &mut TestSite<'_>,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     dir: &Path,
 ) -> anyhow::Result<NemesisOutcome> {
-    let members: Vec<usize> = (0..plan.nodes).collect();
-    let mut harness = Harness::new(site.cluster(plan.nodes), CALL_TIMEOUT, SERVICE_PATTERN, 3)?;
-    let (logins, formed) = form_cluster(site, plan, nemesis, &harness).await?;
-    let file = history_file(plan, nemesis, dir);
+    let members: Vec<usize> = (0..options.nodes).collect();
+    let mut harness = Harness::new(
+        site.cluster(options.nodes),
+        CALL_TIMEOUT,
+        SERVICE_PATTERN,
+        3,
+    )?;
+    let (logins, formed) = form_cluster(site, options, nemesis, &harness).await?;
+    let file = history_file(options, nemesis, dir);
     let recorder = record_history(&mut harness, &file)?;
-    let (runner, races) = two_sites::start_loads(&harness, plan, nemesis, logins).await?;
-    let mut observed = observe_fault(site, plan, nemesis, runner, races).await?;
+    let (runner, races) = two_sites::start_loads(&harness, options, nemesis, logins).await?;
+    let mut observed = observe_fault(site, options, nemesis, runner, races).await?;
     observed.results.insert(0, formed);
     recorder.close()?;
     if nemesis == Nemesis::RollingUpgrade {
-        let equal = wait_for_equal_ticket_counts(site, &members).await;
-        observed.results.push(equal);
+        let ticket_counts_match = wait_for_equal_ticket_counts(site, &members).await;
+        observed.results.push(ticket_counts_match);
     }
-    let expectation = ImpactExpectation::new(nemesis, plan, logins);
-    OutcomeEvaluator::new(nemesis, plan.nodes).evaluate(&observed, &expectation, &file)
+    let expectation = ImpactExpectation::new(nemesis, options, logins);
+    OutcomeEvaluator::new(nemesis, options.nodes).evaluate(&observed, &expectation, &file)
 }
 
 /// Measures the baseline, the fault and the recovery, and then stops all load.
 async fn observe_fault(
     site: &mut TestSite<'_>,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     runner: FaultRunner<'_>,
     races: Option<RaceLoad>,
 ) -> anyhow::Result<Observations> {
-    let members: Vec<usize> = (0..plan.nodes).collect();
+    let members: Vec<usize> = (0..options.nodes).collect();
     let set_fault = |active| races.iter().for_each(|load| load.set_fault_active(active));
     let client = HttpClient::new(None, READINESS_TIMEOUT)?;
     let readiness = ReadinessWatcher::start(&client, &runner.nodes_except(&[]));
@@ -132,7 +142,7 @@ async fn observe_fault(
     let mut injector = FaultInjector {
         site: &mut *site,
         readiness: &readiness,
-        plan,
+        options,
         harness: runner.harness,
         link_samples: Vec::new(),
     };
@@ -179,13 +189,13 @@ async fn observe_fault(
 /// form, the run fails, but the CAS load still runs to measure the impact on users.
 async fn form_cluster(
     site: &TestSite<'_>,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     harness: &Harness,
 ) -> anyhow::Result<(Option<LoginPlan>, anyhow::Result<()>)> {
-    let members: Vec<usize> = (0..plan.nodes).collect();
+    let members: Vec<usize> = (0..options.nodes).collect();
     let formed = wait_until_converged(site, &members).await;
-    let logins = plan.login_plan(nemesis).filter(|_| formed.is_ok());
+    let logins = options.login_plan(nemesis).filter(|_| formed.is_ok());
     if let Some(logins) = logins {
         logins.register(site, harness).await?;
     }
@@ -235,19 +245,19 @@ async fn observe_recovery(nemesis: Nemesis, runner: &FaultRunner<'_>) -> LoadWin
 
 async fn start_cluster(
     site: &mut TestSite<'_>,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
 ) -> anyhow::Result<()> {
-    let members: &[usize] = &Vec::from_iter(0..plan.nodes);
-    prepare(plan, nemesis, site)?;
-    let hosts = plan.nodes + usize::from(nemesis.needs_spare_host());
-    if let Some(logins) = plan.login_plan(nemesis) {
+    let members: &[usize] = &Vec::from_iter(0..options.nodes);
+    prepare(options, nemesis, site)?;
+    let hosts = options.nodes + usize::from(nemesis.needs_spare_host());
+    if let Some(logins) = options.login_plan(nemesis) {
         logins.configure(site, hosts)?;
     }
     site.start_and_wait(members).await?;
     if nemesis.has_sites() {
-        two_sites::wait_until_zones_known(site, plan.nodes).await?;
-        return two_sites::start_proxies(site, plan.nodes).await;
+        two_sites::wait_until_zones_known(site, options.nodes).await?;
+        return two_sites::start_proxies(site, options.nodes).await;
     }
     match nemesis {
         // nginx has the new node from the start, because a reload would close the connections of clients.
@@ -294,14 +304,14 @@ fn sees_all_members(status: &serde_json::Value, members: usize) -> bool {
     status["state"] == "ready" && others.filter(is_connected).count() + 1 == members
 }
 
-fn history_file(plan: &NemesisOptions, nemesis: Nemesis, dir: &Path) -> PathBuf {
-    let folder = plan.history.as_deref().unwrap_or(dir);
+fn history_file(options: &NemesisOptions, nemesis: Nemesis, dir: &Path) -> PathBuf {
+    let folder = options.history.as_deref().unwrap_or(dir);
     folder.join(format!("{}.jsonl", nemesis.name()))
 }
 
 /// Copies the logs of the nodes and of nginx next to the histories, if there is a folder for them.
-fn save_logs(plan: &NemesisOptions, nemesis: Nemesis, dir: &Path, count: usize) {
-    let Some(folder) = &plan.history else {
+fn save_logs(options: &NemesisOptions, nemesis: Nemesis, dir: &Path, count: usize) {
+    let Some(folder) = &options.history else {
         return;
     };
     for index in 0..count {

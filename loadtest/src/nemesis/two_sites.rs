@@ -96,11 +96,11 @@ impl Nemesis {
 
 /// Configures each node's zone and trusted proxies, and applies the delay between the sites.
 pub(super) fn prepare(
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     site: &mut TestSite<'_>,
 ) -> anyhow::Result<()> {
-    let networks = site_networks(plan.nodes);
+    let networks = site_networks(options.nodes);
     let proxies = networks
         .clone()
         .map(|network| TestSite::address(network.proxy_port));
@@ -115,7 +115,7 @@ pub(super) fn prepare(
         }
     }
     if nemesis != Nemesis::SlowLine {
-        set_link_delay(site, plan, plan.line);
+        set_link_delay(site, options, options.line);
     }
     Ok(())
 }
@@ -152,8 +152,8 @@ pub(super) async fn start_proxies(site: &mut TestSite<'_>, nodes: usize) -> anyh
     Ok(())
 }
 
-fn set_link_delay(site: &TestSite<'_>, plan: &NemesisOptions, delay: Duration) {
-    let [active, passive] = site_networks(plan.nodes).map(|network| network.ports());
+fn set_link_delay(site: &TestSite<'_>, options: &NemesisOptions, delay: Duration) {
+    let [active, passive] = site_networks(options.nodes).map(|network| network.ports());
     for (from, to) in [(&active, &passive), (&passive, &active)] {
         site.switch()
             .update_links(from, to, |link| link.delay = delay);
@@ -164,18 +164,18 @@ impl FaultInjector<'_, '_> {
     /// Measures visits without and with the delay between the sites.
     pub(super) async fn slow_line(&mut self) -> anyhow::Result<()> {
         self.readiness.set_groups(&[self.all_nodes()]);
-        for delay in [Duration::ZERO, self.plan.line] {
-            set_link_delay(self.site, self.plan, delay);
+        for delay in [Duration::ZERO, self.options.line] {
+            set_link_delay(self.site, self.options, delay);
             self.link_samples.push(LinkDelaySample {
                 delay_ms: faults::report::millis(delay),
-                visits: visits::measure(self.harness, self.plan.duration).await,
+                visits: visits::measure(self.harness, self.options.duration).await,
             });
         }
         Ok(())
     }
 
     pub(super) async fn cut_line(&mut self) -> anyhow::Result<()> {
-        let [active, passive] = site_networks(self.plan.nodes);
+        let [active, passive] = site_networks(self.options.nodes);
         let groups = [active.nodes.clone(), passive.nodes.clone()];
         self.readiness.set_groups(&groups);
         self.cut_between(&active.ports(), &passive.ports(), true);
@@ -186,7 +186,7 @@ impl FaultInjector<'_, '_> {
 
     /// Powers off a whole site, then restarts it.
     pub(super) async fn lose_site(&mut self, nemesis: Nemesis) -> anyhow::Result<()> {
-        let Some(lost) = nemesis.lost_site(self.plan.nodes) else {
+        let Some(lost) = nemesis.lost_site(self.options.nodes) else {
             return Ok(());
         };
         self.power_off(&lost.nodes, &lost.ports()).await
@@ -197,21 +197,21 @@ impl FaultInjector<'_, '_> {
 /// all proxies and in the races.
 pub(super) async fn start_loads<'a>(
     harness: &'a Harness,
-    plan: &NemesisOptions,
+    options: &NemesisOptions,
     nemesis: Nemesis,
     logins: Option<LoginPlan>,
 ) -> anyhow::Result<(FaultRunner<'a>, Option<RaceLoad>)> {
     let load = FaultLoadPlan {
-        pairs_per_second: plan.rate,
+        pairs_per_second: options.rate,
         logins_per_second: 2.0,
-        seed: plan.seed.unwrap_or_default(),
+        seed: options.seed.unwrap_or_default(),
     };
-    let (ports, lost) = nemesis.proxy_ports(plan.nodes);
+    let (ports, lost) = nemesis.proxy_ports(options.nodes);
     let harness_at = |port: usize| harness.with_proxy(TestSite::proxy_url(port));
     let lost = lost.map(harness_at);
     let measured: Vec<Harness> = ports.iter().copied().map(harness_at).collect();
     let first = lost.as_ref().or(measured.first()).unwrap_or(harness);
-    let users = first.create_sessions(plan.sessions).await?;
+    let users = first.create_sessions(options.sessions).await?;
     let start_load = |harness: &Harness| BackgroundLoad::start(harness, load, users.clone());
     let start_logins = |port: &usize| {
         // The first two of the three voters are at the site of the first proxy.
@@ -227,9 +227,9 @@ pub(super) async fn start_loads<'a>(
         measured: measured.iter().map(start_load).collect(),
         at_lost_site: lost.as_ref().map(start_load),
     };
-    let affected = nemesis.affected_nodes(plan.nodes);
+    let affected = nemesis.affected_nodes(options.nodes);
     let start_races = |per_second| RaceLoad::start(harness, per_second, users, affected);
-    Ok((runner, plan.races.map(start_races)))
+    Ok((runner, options.races.map(start_races)))
 }
 
 #[cfg(test)]

@@ -29,16 +29,16 @@ const VERSION_MISMATCH_HINT: &str = "upgrade the cluster one release at a time";
 impl FaultInjector<'_, '_> {
     /// Upgrades all nodes from the previous release, rolls them back, and upgrades them again.
     pub(super) async fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
-        let seed = self.plan.seed.unwrap_or_default();
+        let seed = self.options.seed.unwrap_or_default();
         let mut rng = SplitMix64::new(seed);
-        let previous_binary = self.plan.before.clone();
+        let previous_binary = self.options.before.clone();
         let old_wire = fetch_status_field(self.site, 0, "wire").await?;
         let passes = [
             ("this release", None),
             ("the previous release", previous_binary.clone()),
             ("this release again", None),
         ];
-        let steps = u32::try_from(passes.len() * self.plan.nodes)?;
+        let steps = u32::try_from(passes.len() * self.options.nodes)?;
         for (name, program) in passes {
             let order = shuffle(self.all_nodes(), &mut rng);
             let nodes: Vec<String> = order.iter().map(|index| node_name(*index)).collect();
@@ -49,7 +49,7 @@ impl FaultInjector<'_, '_> {
             for index in order {
                 self.site.node(index)?.program.clone_from(&program);
                 self.restart(index).await?;
-                clock::sleep(self.plan.duration / steps).await;
+                clock::sleep(self.options.duration / steps).await;
             }
         }
         let members = self.all_nodes();

@@ -205,16 +205,16 @@ impl PlotFrame<'_> {
         let mut kept = Vec::with_capacity(2 * BUCKETS + 2);
         for bucket in positions.chunks(positions.len().div_ceil(BUCKETS)) {
             let by_height = |a: &&(f64, f64), b: &&(f64, f64)| a.1.total_cmp(&b.1);
-            let (Some(top), Some(low)) = (
+            let (Some(top), Some(bottom)) = (
                 bucket.iter().min_by(by_height),
                 bucket.iter().max_by(by_height),
             ) else {
                 continue;
             };
-            let (left, right) = if top.0 <= low.0 {
-                (top, low)
+            let (left, right) = if top.0 <= bottom.0 {
+                (top, bottom)
             } else {
-                (low, top)
+                (bottom, top)
             };
             kept.extend([*left, *right]);
         }

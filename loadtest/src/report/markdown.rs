@@ -81,12 +81,12 @@ fn write_run(run: &RunRecord, text: &mut String) {
     let _ = writeln!(text, "\n`{}`", escape::code(&run.command));
 }
 
-fn write_list(head: &str, items: &[String], text: &mut String) {
+fn write_list(heading: &str, items: &[String], text: &mut String) {
     if items.is_empty() {
         return;
     }
-    let _ = writeln!(text, "\n{head}");
-    if !head.is_empty() {
+    let _ = writeln!(text, "\n{heading}");
+    if !heading.is_empty() {
         text.push('\n');
     }
     for item in items {
@@ -104,14 +104,17 @@ fn write_table(
         let cells = cells.iter().map(|cell| escape::markdown(cell.trim()));
         cells.collect()
     };
-    let head = escape_row(columns.iter().map(|&column| column.to_owned()).collect());
+    let heading = escape_row(columns.iter().map(|&column| column.to_owned()).collect());
     let rows: Vec<Vec<String>> = rows.map(escape_row).collect();
     if rows.is_empty() {
         return;
     }
-    let widths: Vec<usize> = (0..head.len())
+    let widths: Vec<usize> = (0..heading.len())
         .map(|index| {
-            let cells = rows.iter().chain([&head]).filter_map(|row| row.get(index));
+            let cells = rows
+                .iter()
+                .chain([&heading])
+                .filter_map(|row| row.get(index));
             cells
                 .map(|cell| cell.chars().count())
                 .max()
@@ -123,7 +126,7 @@ fn write_table(
         let _ = writeln!(text, "\n## {}", escape::markdown(title));
     }
     text.push('\n');
-    write_row(&head, &widths, text);
+    write_row(&heading, &widths, text);
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
     write_row(&rule, &widths, text);
     for row in &rows {

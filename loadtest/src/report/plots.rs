@@ -177,7 +177,7 @@ fn percentile_line(latency: &LatencySummary) -> PlotLine {
 /// Draws the sampled values: one frame for each panel, with a common time axis.
 pub fn draw_series(run: &RunRecord, page: &mut String) {
     let series = || run.series.iter().filter(|entry| !entry.points.is_empty());
-    let last = series()
+    let end_time = series()
         .flat_map(|entry| &entry.points)
         .map(|(x, _)| *x)
         .fold(run.duration_secs, f64::max);
@@ -200,13 +200,13 @@ pub fn draw_series(run: &RunRecord, page: &mut String) {
             })
             .collect();
         let unit = members.first().map_or("", |entry| &entry.unit);
-        let x = AxisScale::time(last, TICKS_X);
-        let bottom = index + 1 == count;
+        let x = AxisScale::time(end_time, TICKS_X);
+        let is_last_panel = index + 1 == count;
         let values = lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y);
         let frame = PlotFrame {
             title: name,
             y_title: unit,
-            x_title: if bottom {
+            x_title: if is_last_panel {
                 format!("time, {}", x.unit)
             } else {
                 String::new()

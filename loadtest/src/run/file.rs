@@ -69,8 +69,8 @@ impl RunRecord {
         struct VersionHeader {
             format: Option<u32>,
         }
-        let head: VersionHeader = serde_json::from_str(text)?;
-        match head.format {
+        let header: VersionHeader = serde_json::from_str(text)?;
+        match header.format {
             Some(RECORD_FORMAT) => {}
             Some(other) => bail!(
                 "its format is {other}; this program reads {RECORD_FORMAT}. Use the castor-loadtest that wrote it"
@@ -97,7 +97,7 @@ pub fn write_atomically(file: &Path, text: &str) -> anyhow::Result<()> {
         }
         // A rename would replace a device, or a symbolic link, by a file.
         let target = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-        if std::fs::metadata(&target).is_ok_and(|data| !data.is_file()) {
+        if std::fs::metadata(&target).is_ok_and(|metadata| !metadata.is_file()) {
             let mut output = File::options().write(true).open(&target)?;
             output.write_all(text.as_bytes())?;
             return output.flush();

@@ -78,7 +78,7 @@ pub struct RunRecord {
     /// Seed of random choices.
     pub seed: u64,
     /// The speed of simulated time, where 1 is real time.
-    #[serde(default = "one")]
+    #[serde(default = "default_time_scale")]
     pub time_scale: f64,
     /// The start time, as RFC 3339 in UTC.
     pub began: String,
@@ -108,7 +108,7 @@ pub struct RunRecord {
     pub notes: Vec<String>,
 }
 
-fn one() -> f64 {
+fn default_time_scale() -> f64 {
     1.0
 }
 

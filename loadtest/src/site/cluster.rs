@@ -182,7 +182,7 @@ impl<'a> TestSite<'a> {
     pub fn start(&mut self, index: usize) -> anyhow::Result<()> {
         let name = node_name(index);
         let config = self.files.path(&format!("{name}/castor.toml"));
-        let host = self.hosts.name(FIRST_NODE_HOST + index).to_owned();
+        let netns = self.hosts.name(FIRST_NODE_HOST + index).to_owned();
         let log = self.files.dir.join(&name).join("castor.log");
         let castor = self.program(index)?;
         let mut command = vec![castor.display().to_string()];
@@ -195,26 +195,26 @@ impl<'a> TestSite<'a> {
             let listen = socket_address(index, PRIMARY_PORT);
             command.extend(["--set".to_owned(), format!("http.primary_listen={listen}")]);
         }
-        let etc = self.name_servers.as_ref().map(NameServers::etc);
+        let etc_overlay = self.name_servers.as_ref().map(NameServers::etc);
         let node = self.node(index)?;
         for setting in &node.settings {
             command.extend(["--set".to_owned(), setting.clone()]);
         }
-        let program = ProcessSpec {
+        let spec = ProcessSpec {
             name,
-            host,
+            netns,
             command,
             environment: node.environment.clone(),
             log,
             pipe: node.log_pipe.as_ref().map(LogPipe::path),
-            etc,
+            etc_overlay,
             parent_death_signal: "KILL",
             cgroup_procs: node
                 .cgroup
                 .as_ref()
                 .map(|cgroup| cgroup.join("cgroup.procs")),
         };
-        node.process = Some(program.start()?);
+        node.process = Some(spec.start()?);
         Ok(())
     }
 
@@ -346,7 +346,7 @@ impl<'a> TestSite<'a> {
         }
         let folder = self.files.path(&proxy_folder(port));
         let file = |relative: &str| format!("{folder}/{relative}");
-        let (config, errors) = (file("nginx.conf"), file("logs/error.log"));
+        let (config, error_log) = (file("nginx.conf"), file("logs/error.log"));
         let command = [
             "nginx",
             "-p",
@@ -354,23 +354,23 @@ impl<'a> TestSite<'a> {
             "-c",
             &config,
             "-e",
-            &errors,
+            &error_log,
             "-g",
             "daemon off;",
         ];
-        let program = ProcessSpec {
+        let spec = ProcessSpec {
             name: "nginx".to_owned(),
-            host: self.hosts.name(port).to_owned(),
+            netns: self.hosts.name(port).to_owned(),
             command: command.map(str::to_owned).to_vec(),
             environment: Vec::new(),
             log: file("nginx.log").into(),
             pipe: None,
-            etc: None,
+            etc_overlay: None,
             // SIGKILL would leave its workers running.
             parent_death_signal: "TERM",
             cgroup_procs: None,
         };
-        self.proxies.insert(port, program.start()?);
+        self.proxies.insert(port, spec.start()?);
         Ok(())
     }
 

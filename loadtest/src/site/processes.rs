@@ -18,7 +18,7 @@ pub struct ProcessSpec {
     /// Its name in messages.
     pub name: String,
     /// Namespace of its host.
-    pub host: String,
+    pub netns: String,
     /// Program and arguments.
     pub command: Vec<String>,
     /// Additional environment variables.
@@ -28,7 +28,7 @@ pub struct ProcessSpec {
     /// A named pipe that gets its output instead. The reader of the pipe writes `log`.
     pub pipe: Option<PathBuf>,
     /// Folder with files that replace those of `/etc`, for this program only.
-    pub etc: Option<PathBuf>,
+    pub etc_overlay: Option<PathBuf>,
     /// The signal that it receives when the load tester dies.
     pub parent_death_signal: &'static str,
     /// The `cgroup.procs` file to which its process id is written before it starts.
@@ -52,13 +52,13 @@ impl ProcessSpec {
         let output = self.pipe.as_ref().unwrap_or(&self.log);
         // `ip` and `setpriv` both exec their argument, so the process id stays the same.
         let mut command = background_command(Path::new("ip"), output)?;
-        command.args(["netns", "exec", &self.host]);
+        command.args(["netns", "exec", &self.netns]);
         command.args(["setpriv", "--pdeathsig", self.parent_death_signal]);
         if let Some(group) = &self.cgroup_procs {
             let script = "echo $$ >\"$0\" && exec \"$@\"";
             command.args(["sh", "-c", script]).arg(group);
         }
-        if let Some(etc) = &self.etc {
+        if let Some(etc) = &self.etc_overlay {
             let script = r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@""#;
             command
                 .args(["unshare", "--mount", "sh", "-c", script])
@@ -88,7 +88,7 @@ impl HostProcess {
     /// # Errors
     /// Fails if the process has exited.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let pid = self.raw_pid()?;
+        let pid = self.pid()?;
         kill_process(pid, signal).with_context(|| format!("signal to {}", self.name))
     }
 
@@ -96,7 +96,7 @@ impl HostProcess {
     ///
     /// # Errors
     /// Fails if the process has exited.
-    pub fn raw_pid(&self) -> anyhow::Result<Pid> {
+    pub fn pid(&self) -> anyhow::Result<Pid> {
         let pid = self.child.id().and_then(|pid| i32::try_from(pid).ok());
         let pid = pid.and_then(Pid::from_raw);
         pid.with_context(|| format!("{} ended: see {}", self.name, self.log.display()))

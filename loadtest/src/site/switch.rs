@@ -94,9 +94,12 @@ impl VirtualSwitch {
     /// Changes the links from each of `from` to each of `to`, one way.
     pub fn update_links(&self, from: &[usize], to: &[usize], change: impl Fn(&mut LinkConditions)) {
         let mut links = lock(&self.links);
-        for a in from {
-            for b in to {
-                if let Some(link) = links.get_mut(*a).and_then(|row| row.get_mut(*b)) {
+        for source in from {
+            for destination in to {
+                if let Some(link) = links
+                    .get_mut(*source)
+                    .and_then(|row| row.get_mut(*destination))
+                {
                     change(link);
                 }
             }
@@ -216,14 +219,14 @@ impl SwitchThread {
         let mut frame = vec![0; MAX_FRAME_BYTES];
         while !self.stop.load(Ordering::Relaxed) {
             let timeout = Timespec::try_from(self.scheduler.poll_timeout(clock::monotonic()));
-            let mut ready: Vec<PollFd<'_>> = self
+            let mut poll_fds: Vec<PollFd<'_>> = self
                 .taps
                 .iter()
                 .map(|tap| PollFd::new(tap, PollFlags::IN))
                 .collect();
             // After an interrupted wait, the loop checks again at once.
-            let _ = poll(&mut ready, timeout.ok().as_ref());
-            let readable: Vec<bool> = ready
+            let _ = poll(&mut poll_fds, timeout.ok().as_ref());
+            let readable: Vec<bool> = poll_fds
                 .iter()
                 .map(|fd| fd.revents().contains(PollFlags::IN))
                 .collect();
@@ -270,8 +273,8 @@ mod tests {
     /// Numbers of the frames that arrive at port 1, in their order.
     fn arrivals(scheduler: &mut FrameScheduler, start: Instant) -> Vec<u8> {
         for number in 0..100 {
-            let arrival = start + Duration::from_millis(u64::from(number));
-            scheduler.forward(0, &frame(1, number), arrival);
+            let sent_at = start + Duration::from_millis(u64::from(number));
+            scheduler.forward(0, &frame(1, number), sent_at);
         }
         let end = start + Duration::from_secs(10);
         let arrived = std::iter::from_fn(|| scheduler.pop_due(end));

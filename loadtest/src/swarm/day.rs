@@ -168,7 +168,7 @@ impl DayScenario {
         }
         let sessions = events.ticket_granting_ticket_created;
         let tickets = events.service_ticket_created;
-        for (relation, fewer, more) in [
+        for (relation, part, whole) in [
             (
                 "sessions than logins",
                 sessions,
@@ -190,7 +190,7 @@ impl DayScenario {
                 events.service_ticket_validated,
             ),
         ] {
-            if fewer > more {
+            if part > whole {
                 bail!("events: there cannot be more {relation}");
             }
         }
@@ -362,10 +362,10 @@ mod tests {
     fn visits_are_ordered_and_follow_the_curve() {
         let day = new_school();
         let mut hours = [0.0; HOURS];
-        let mut before = 0.0;
+        let mut previous_start = 0.0;
         for visit in day.plan(3) {
-            assert!(visit.at >= before && visit.at < DAY_SECS);
-            before = visit.at;
+            assert!(visit.at >= previous_start && visit.at < DAY_SECS);
+            previous_start = visit.at;
             let hour = (0..HOURS).rfind(|hour| visit.at >= *hour as f64 * HOUR_SECS);
             hours[hour.unwrap()] += 1.0;
             if let VisitKind::Session {

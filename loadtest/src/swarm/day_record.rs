@@ -115,7 +115,7 @@ pub fn compare(run: &RunRecord, audit: &str) -> anyhow::Result<(ReportTable, Vec
         .context("this is not what castor audit report --json writes")?;
     let columns = ["event", "seen by the load", "audit log", "difference"];
     let mut table = ReportTable::new("The load's events in the server's audit log", &columns);
-    let mut same = true;
+    let mut counts_match = true;
     for (name, _) in AuditEventCounts::default().rows() {
         let observed = run.figures.iter().find(|figure| figure.name == name);
         let observed =
@@ -123,7 +123,7 @@ pub fn compare(run: &RunRecord, audit: &str) -> anyhow::Result<(ReportTable, Vec
         let audited = audit.events.iter().find(|row| row.action == name);
         let audited = audited.with_context(|| format!("the audit report has no {name}"))?;
         let difference = as_f64(audited.total) - observed.value;
-        same &= difference.abs() < 0.5;
+        counts_match &= difference.abs() < 0.5;
         table.add_row([
             TableCell::from(name),
             TableCell::from(observed.value),
@@ -135,7 +135,7 @@ pub fn compare(run: &RunRecord, audit: &str) -> anyhow::Result<(ReportTable, Vec
         serde_json::Value::String(text) => text.clone(),
         other => other.to_string(),
     });
-    Ok((table, warnings.collect(), same))
+    Ok((table, warnings.collect(), counts_match))
 }
 
 #[cfg(test)]
@@ -157,8 +157,8 @@ mod tests {
         for (name, _) in AuditEventCounts::default().rows() {
             run.add_figure(name, 7.0, "");
         }
-        let (table, warnings, same) = compare(&run, &audit_report(7)).unwrap();
-        assert!(same && table.rows.len() == 9);
+        let (table, warnings, counts_match) = compare(&run, &audit_report(7)).unwrap();
+        assert!(counts_match && table.rows.len() == 9);
         assert_eq!(warnings, ["n2 was silent"]);
         assert!(!compare(&run, &audit_report(8)).unwrap().2);
         assert!(compare(&run, "{}").is_err());

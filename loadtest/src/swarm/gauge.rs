@@ -196,7 +196,7 @@ mod tests {
                 })
             })
         };
-        let deltas = cpu_between(&readings(before), &readings(after));
-        assert_eq!(deltas, Some(13.0));
+        let cpu_seconds = cpu_between(&readings(before), &readings(after));
+        assert_eq!(cpu_seconds, Some(13.0));
     }
 }

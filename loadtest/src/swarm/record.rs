@@ -258,15 +258,17 @@ fn add_cpu_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
 
 /// Reports password hashing separately, because its cost depends on a server setting.
 fn add_hashing_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
-    let (Some(hashing), Some(rest)) = (outcome.hashing_cpu, outcome.cpu_without_hashing()) else {
+    let (Some(hashing), Some(without_hashing)) =
+        (outcome.hashing_cpu, outcome.cpu_without_hashing())
+    else {
         run.add_note("the share of password hashing is not known: no page of --metrics has it");
         return;
     };
     run.add_figure("cpu_of_password_hashing", hashing, "s");
-    run.add_figure("cpu_without_hashing", rest, "s");
+    run.add_figure("cpu_without_hashing", without_hashing, "s");
     for (name, cpu_seconds) in [
         ("core_share_of_hashing", hashing),
-        ("core_share_without_hashing", rest),
+        ("core_share_without_hashing", without_hashing),
     ] {
         if let Some(share) = outcome.percent_of_a_core(Some(cpu_seconds)) {
             run.add_figure(name, share, "%");

@@ -216,21 +216,21 @@ async fn sample_periodically(
     let real_time = context.ends_at / scale;
     let max_samples = f64::from(u32::try_from(MAX_POINTS / 2).unwrap_or(u32::MAX));
     let interval = (real_time / max_samples).max(1.0);
-    let length = slices::length(real_time);
+    let slice_secs = slices::slice_secs(real_time);
     let mut slice_start = 0.0;
     let mut reported = (0, 0);
     loop {
         clock::sleep(Duration::from_secs_f64(interval)).await;
-        let ends_slice = context.now() / scale - slice_start >= length;
+        let ends_slice = context.now() / scale - slice_start >= slice_secs;
         let current = take_sample(context, scale, ends_slice).await;
         if ends_slice {
             slice_start = current.at;
         }
-        let wrong = context.with_stats(|stats| stats.tally.failure_count());
+        let failures = context.with_stats(|stats| stats.tally.failure_count());
         progress.advance(current.counts.requests.saturating_sub(reported.0));
-        progress.add_failures(wrong.saturating_sub(reported.1));
+        progress.add_failures(failures.saturating_sub(reported.1));
         progress.refresh();
-        reported = (current.counts.requests, wrong);
+        reported = (current.counts.requests, failures);
         samples.push(current);
     }
 }

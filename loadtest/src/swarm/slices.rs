@@ -52,7 +52,7 @@ fn take_percentiles(latencies: &mut LatencyHistogram) -> Option<SlicePercentiles
 }
 
 /// Returns the length of a slice in seconds.
-pub fn length(run_secs: f64) -> f64 {
+pub fn slice_secs(run_secs: f64) -> f64 {
     (run_secs / TARGET_SLICE_COUNT).clamp(1.0, MAX_SLICE_SECS)
 }
 
@@ -95,6 +95,6 @@ mod tests {
 
     #[test]
     fn short_runs_have_short_slices() {
-        assert!((length(10.0) - 1.0).abs() < 1e-9 && (length(1e6) - 5.0).abs() < 1e-9);
+        assert!((slice_secs(10.0) - 1.0).abs() < 1e-9 && (slice_secs(1e6) - 5.0).abs() < 1e-9);
     }
 }

@@ -195,7 +195,7 @@ fn verify_validation(
     let mismatch = match account.find_mismatched_attribute(&attributes) {
         Some(name) => Some(format!("{name} differs from the accounts file")),
         None => match session.released.get(&service) {
-            Some(before) if *before != attributes => {
+            Some(previous) if *previous != attributes => {
                 Some("the attributes changed during the session".to_owned())
             }
             _ => None,
@@ -222,10 +222,10 @@ pub(super) async fn replay(context: &SwarmContext, used: &UsedTicket) {
     };
     let response = client.validate(base_url, &used.ticket).await;
     context.with_stats(|stats| {
-        let before = stats.tally.failure_count();
+        let failures_before = stats.tally.failure_count();
         verify::replay(&mut stats.tally, &response, &used.ticket);
         stats.replayed += 1;
-        let refused = stats.tally.failure_count() == before;
+        let refused = stats.tally.failure_count() == failures_before;
         context.count_events(stats, 0, |counts| counts.replays = u64::from(refused));
     });
 }

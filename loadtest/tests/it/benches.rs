@@ -8,7 +8,7 @@ use crate::setup::{DEFECTS, FakeCluster, environment, for_each_case};
 
 async fn run_pairs(defects: &[ServerDefect], nodes: bool) -> (bool, ResponseTally) {
     let setup = FakeCluster::new(defects).await;
-    let plan = pairs::PairsOptions {
+    let options = pairs::PairsOptions {
         count: 60,
         concurrency: 4,
         front: false,
@@ -16,7 +16,7 @@ async fn run_pairs(defects: &[ServerDefect], nodes: bool) -> (bool, ResponseTall
         rate: None,
         replay_every: 3,
     };
-    let outcome = pairs::run(&setup.harness(), &plan, environment())
+    let outcome = pairs::run(&setup.harness(), &options, environment())
         .await
         .unwrap();
     (outcome.passed, outcome.tally)

@@ -262,8 +262,8 @@ fn fault_relaxes_only_the_bounded_rules() {
     let unanswered = logged_out.replace(r#""t1":2001000,"out":"ok""#, r#""out":"unknown""#);
     assert_ne!(unanswered, logged_out);
     let lines = [LOGIN, begin, &unanswered, &refusal, &cut_off, end];
-    let cold = check_lines(&lines);
-    assert!(cold.passed, "{}", cold.to_text());
+    let unconfirmed = check_lines(&lines);
+    assert!(unconfirmed.passed, "{}", unconfirmed.to_text());
     let confirmed = check_lines(&[LOGIN, &unanswered, &refusal, &cut_off]);
     assert_eq!(
         confirmed.violation_count(SafetyRule::S4),
@@ -300,13 +300,13 @@ fn malformed_history_error_has_line_and_reason() {
     let unknown = r#""proc":2,"node":"n1","f":"probe","t0":5,"out":"unknown""#;
     let again = r#""proc":2,"node":"n1","f":"probe","t0":9,"t1":10,"out":"ok""#;
     let overlap = r#""proc":1,"node":"n1","f":"probe","t0":9,"t1":10,"out":"ok""#;
-    let ends = r#""nemesis":"cut","phase":"end","t":5"#;
+    let unmatched_end = r#""nemesis":"cut","phase":"end","t":5"#;
     for (lines, line, expected) in [
         (vec![orphan.as_str()], 2, "login is not in the history"),
         (vec![LOGIN, unknown, again], 4, "process 2 calls again"),
         (vec![LOGIN, overlap], 3, "before its last call ended"),
         (vec![LOGIN, LOGIN], 3, "was logged in before"),
-        (vec![ends], 2, "ends without having begun"),
+        (vec![unmatched_end], 2, "ends without having begun"),
         (vec![LOGIN, "\"f\":\"jump\""], 3, "\"f\" is \"jump\""),
     ] {
         let file = write_history(folder.path(), &lines);

@@ -310,7 +310,7 @@ impl FakeCas {
         }
         let modified = |path: PathBuf| {
             std::fs::metadata(path)
-                .and_then(|data| data.modified())
+                .and_then(|metadata| metadata.modified())
                 .ok()
         };
         let state = &self.settings.state;
@@ -425,13 +425,13 @@ impl FakeCas {
     /// Consumes a ticket. Returns true for its first validation, and for retries with the same
     /// request id.
     fn consume(&self, ticket: &str, service: &str, claim: Option<&str>) -> bool {
-        let live = self.settings.state.join("tickets").join(ticket);
+        let ticket_file = self.settings.state.join("tickets").join(ticket);
         let is_wrong_service =
             |issued_for| issued_for != service && !self.has(ServerDefect::WrongService);
-        if std::fs::read_to_string(&live).is_ok_and(is_wrong_service) {
+        if std::fs::read_to_string(&ticket_file).is_ok_and(is_wrong_service) {
             return false;
         }
-        let modified = std::fs::metadata(&live).and_then(|data| data.modified());
+        let modified = std::fs::metadata(&ticket_file).and_then(|metadata| metadata.modified());
         let age = modified.map(|modified| modified.elapsed().unwrap_or_default());
         let is_alive =
             |age| age < self.settings.ticket_lifetime || self.has(ServerDefect::TicketsNeverExpire);
@@ -440,8 +440,8 @@ impl FakeCas {
             return alive;
         }
         let used = self.settings.state.join("used").join(ticket);
-        let mut winner = std::fs::File::options();
-        match winner.write(true).create_new(true).open(&used) {
+        let mut options = std::fs::File::options();
+        match options.write(true).create_new(true).open(&used) {
             Ok(mut file) if alive => {
                 use std::io::Write as _;
                 file.write_all(claim.unwrap_or_default().as_bytes())

@@ -161,9 +161,9 @@ impl Drop for ProcessCluster {
 async fn wait_ready(addresses: &[SocketAddr]) {
     let client = HttpClient::new(None, Duration::from_secs(1)).unwrap();
     for address in addresses {
-        let page = format!("http://{address}/ready");
+        let url = format!("http://{address}/ready");
         let ready = async {
-            while client.fetch_ok(&page).await.is_none() {
+            while client.fetch_ok(&url).await.is_none() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -187,9 +187,9 @@ fn fault_options(castor: &Path) -> FaultOptions {
 
 /// Stops each node for a second.
 async fn run_stop(cluster: &ProcessCluster) -> FaultReport {
-    let (harness, plan) = (open_harness(&cluster.file), fault_options(&cluster.castor));
+    let (harness, options) = (open_harness(&cluster.file), fault_options(&cluster.castor));
     let second = Duration::from_secs(1);
-    let report = faults::run(&harness, &plan, FaultTest::Stop(second), environment());
+    let report = faults::run(&harness, &options, FaultTest::Stop(second), environment());
     report.await.unwrap()
 }
 
@@ -204,8 +204,8 @@ async fn kill_with_history(cluster: &ProcessCluster) -> (FaultReport, CheckVerdi
     };
     let recorder = HistoryRecorder::create(&file, &harness.cluster, lifetimes).unwrap();
     harness.history = recorder.history();
-    let plan = fault_options(&cluster.castor);
-    let report = faults::run(&harness, &plan, FaultTest::Kill, environment())
+    let options = fault_options(&cluster.castor);
+    let report = faults::run(&harness, &options, FaultTest::Kill, environment())
         .await
         .unwrap();
     recorder.close().unwrap();
@@ -281,10 +281,10 @@ async fn kill_detects_lost_sessions() {
 async fn cluster_that_never_validates_fails_every_step() {
     let cluster = ProcessCluster::start(&[ServerDefect::NeverValidates], false).await;
     let (harness, options) = (open_harness(&cluster.file), fault_options(&cluster.castor));
-    let killed = faults::run(&harness, &options, FaultTest::Kill, environment())
+    let kill_report = faults::run(&harness, &options, FaultTest::Kill, environment())
         .await
         .unwrap();
-    let failures = |report: &FaultReport, message: &str| {
+    let count_failures = |report: &FaultReport, message: &str| {
         let has_failure = |step: &faults::report::FaultStep| {
             step.failures
                 .iter()
@@ -292,12 +292,12 @@ async fn cluster_that_never_validates_fails_every_step() {
         };
         report.steps.iter().filter(|step| has_failure(step)).count()
     };
-    assert!(!killed.passed);
-    assert_eq!(failures(&killed, "no pair of ticket"), 9);
+    assert!(!kill_report.passed);
+    assert_eq!(count_failures(&kill_report, "no pair of ticket"), 9);
     assert!(
-        failures(&killed, "allowed are 0 %") >= 4,
+        count_failures(&kill_report, "allowed are 0 %") >= 4,
         "{}",
-        killed.markdown()
+        kill_report.markdown()
     );
 }
 

@@ -455,10 +455,10 @@ impl Audit {
     pub fn reconfigure(&self, config: &castor_config::AuditConfig) -> Result<(), AuditError> {
         let inner = &*self.0;
         let mut output = inner.output.lock().unwrap_or_else(PoisonError::into_inner);
-        let text = format!("{config:?}");
+        let config_text = format!("{config:?}");
         if output
             .as_ref()
-            .is_some_and(|current| current.config == text)
+            .is_some_and(|current| current.config == config_text)
         {
             return Ok(());
         }
@@ -487,7 +487,7 @@ impl Audit {
         });
         thread.map_err(AuditError::Thread)?;
         inner.queue.store(Arc::new(queue));
-        let config = text;
+        let config = config_text;
         let previous = output.replace(ActiveOutput { config, unsent });
         let _ = handover_tx.send(previous.map(|previous| previous.unsent));
         Ok(())

@@ -340,12 +340,12 @@ pub struct RefusalDetails {
 
 impl RefusalDetails {
     /// Describes a refusal that involves no ticket.
-    pub fn new(reason: RefusalReason, application: Option<&str>) -> Self {
+    pub fn new(reason: RefusalReason, service: Option<&str>) -> Self {
         Self {
             reason,
             detail: None,
             rule: None,
-            service: application.map(str::to_owned),
+            service: service.map(str::to_owned),
             issued_for: None,
             ticket: None,
             age_ms: None,

@@ -210,14 +210,14 @@ impl SendQueue {
         let mut connection: Option<CollectorConnection> = None;
         let mut is_down = false;
         while let Some(batch) = self.next_batch() {
-            let Some(open) = &mut connection else {
+            let Some(stream) = &mut connection else {
                 match collector.connect() {
-                    Ok(open) => {
+                    Ok(stream) => {
                         if std::mem::take(&mut is_down) {
                             tracing::info!(collector = %collector, "audit events are sent again");
                         }
                         self.lock().is_connected = true;
-                        connection = Some(open);
+                        connection = Some(stream);
                     }
                     Err(error) => {
                         if !std::mem::replace(&mut is_down, true) {
@@ -231,7 +231,7 @@ impl SendQueue {
             let frames: Vec<u8> = (batch.iter())
                 .flat_map(|event| collector.frame(event.sequence, &event.json))
                 .collect();
-            match open.check_alive().and_then(|()| open.write(&frames)) {
+            match stream.check_alive().and_then(|()| stream.write(&frames)) {
                 Ok(()) => self.mark_sent(batch.len()),
                 Err(error) => {
                     tracing::warn!(collector = %collector, %error, "the connection for audit events broke");

@@ -107,11 +107,11 @@ impl AuthenticatorChain {
             }
             AccountCheck::Allowed(account) => {
                 // Cache the id, so that the rest of the login needs no second search.
-                let (name, identity) = (
+                let (name, account_id) = (
                     account.principal.name.clone(),
                     account.details.account_id.clone(),
                 );
-                self.account_ids.insert(name, identity).await;
+                self.account_ids.insert(name, account_id).await;
                 AccountCheck::Allowed(account)
             }
             other => other,

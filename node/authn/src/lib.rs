@@ -258,16 +258,16 @@ impl AuthenticatorChain {
     #[boxed]
     pub async fn authenticate(&self, credential: &PasswordCredential) -> AuthnOutcome {
         let started = clock::timer_now();
-        let decision = self.run_handlers(credential).await;
-        if decision == AuthnOutcome::Rejected(AuthnRejection::UnknownUser) {
+        let outcome = self.run_handlers(credential).await;
+        if outcome == AuthnOutcome::Rejected(AuthnRejection::UnknownUser) {
             for handler in &self.handlers {
                 handler.simulate_check(credential).await;
             }
         }
-        if matches!(decision, AuthnOutcome::Rejected(_)) {
+        if matches!(outcome, AuthnOutcome::Rejected(_)) {
             self.delay_rejection(started).await;
         }
-        decision
+        outcome
     }
 
     /// Returns whether the named handler can change passwords.
@@ -318,11 +318,11 @@ impl AuthenticatorChain {
         // Take a snapshot, because a reload may replace the list.
         let handlers = self.handlers.load();
         for (index, handler) in handlers.iter().enumerate() {
-            let verdict = handler.authenticate(credential).await;
+            let outcome = handler.authenticate(credential).await;
             self.attempts
-                .with_label_values(&[handler.name(), verdict.metric_label()])
+                .with_label_values(&[handler.name(), outcome.metric_label()])
                 .inc();
-            let cause = match verdict {
+            let cause = match outcome {
                 HandlerOutcome::Accepted(principal, details) => {
                     let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
                     return match check_name(
@@ -444,23 +444,23 @@ mod tests {
         HandlerOutcome::Unavailable("silent".to_owned())
     }
 
-    async fn authenticate(verdicts: Vec<HandlerOutcome>) -> AuthnOutcome {
-        authenticate_with(["first", "second"], verdicts).await
+    async fn authenticate(outcomes: Vec<HandlerOutcome>) -> AuthnOutcome {
+        authenticate_with(["first", "second"], outcomes).await
     }
 
     async fn authenticate_with(
         names: [&'static str; 2],
-        verdicts: Vec<HandlerOutcome>,
+        outcomes: Vec<HandlerOutcome>,
     ) -> AuthnOutcome {
         let credential = PasswordCredential::new("user", "password").unwrap();
-        chain(names, verdicts).authenticate(&credential).await
+        chain(names, outcomes).authenticate(&credential).await
     }
 
-    fn chain(names: [&'static str; 2], verdicts: Vec<HandlerOutcome>) -> AuthenticatorChain {
-        let handlers: Vec<_> = verdicts
+    fn chain(names: [&'static str; 2], outcomes: Vec<HandlerOutcome>) -> AuthenticatorChain {
+        let handlers: Vec<_> = outcomes
             .into_iter()
             .zip(names)
-            .map(|(verdict, name)| Arc::new(StubHandler(name, verdict)) as Arc<dyn Authenticator>)
+            .map(|(outcome, name)| Arc::new(StubHandler(name, outcome)) as Arc<dyn Authenticator>)
             .collect();
         AuthenticatorChain::new(handlers, vec![], &Registry::new()).unwrap()
     }
@@ -536,7 +536,7 @@ mod tests {
             incomplete_sources: vec![],
         }));
         let denied = AccountCheck::Denied;
-        for (names, verdicts, expected) in [
+        for (names, outcomes, expected) in [
             (
                 ["first", "second"],
                 vec![unknown(), accept()],
@@ -568,7 +568,7 @@ mod tests {
                 denied(AuthnRejection::UnknownUser),
             ),
         ] {
-            let chain = chain(names, verdicts);
+            let chain = chain(names, outcomes);
             assert_eq!(chain.check_by_name("user").await, expected, "{names:?}");
         }
     }

@@ -357,9 +357,9 @@ fn new_cpu_counter() -> Counter {
 
 /// Runs `work`, and adds the CPU time that it used on this thread to the counter.
 fn measure_cpu<T>(cpu_time: &Counter, work: impl FnOnce() -> T) -> T {
-    let start = clock::thread_cpu();
+    let start = clock::thread_cpu_time();
     let result = work();
-    cpu_time.inc_by(clock::thread_cpu().saturating_sub(start).as_secs_f64());
+    cpu_time.inc_by(clock::thread_cpu_time().saturating_sub(start).as_secs_f64());
     result
 }
 

@@ -223,8 +223,8 @@ mod tests {
                 (&other_case, ignore_case),
             ] {
                 let credential = PasswordCredential::new(name, DECOMPOSED).unwrap();
-                let verdict = users.authenticate(&credential).await;
-                let user = match verdict {
+                let outcome = users.authenticate(&credential).await;
+                let user = match outcome {
                     HandlerOutcome::Accepted(user, _) => Some(user.name),
                     _ => None,
                 };

@@ -27,7 +27,7 @@ pub(crate) struct CasProtocol;
 #[derive(Debug)]
 struct TicketDelivery {
     url: ServiceUrl,
-    response: ResponseType,
+    response_type: ResponseType,
     /// Whether the ticket has the parameter names of SAML 1.1 instead of those of CAS.
     is_saml1: bool,
 }
@@ -61,7 +61,7 @@ fn resolve_target(
     let Some((url, service)) = found else {
         return Err(refuse_unregistered(context, service));
     };
-    let response = flow
+    let response_type = flow
         .method
         .as_deref()
         .and_then(ResponseType::parse)
@@ -73,7 +73,7 @@ fn resolve_target(
         renew: false,
         responder: Arc::new(TicketDelivery {
             url,
-            response,
+            response_type,
             is_saml1: flow.is_saml1,
         }),
     })
@@ -85,7 +85,7 @@ impl ServiceResponder for TicketDelivery {
         let registered = ticket.authorized.user().service();
         let redirect_url = registered.redirect_url.as_deref();
         let fields = self.parameters(ticket.id.as_str());
-        match self.response {
+        match self.response_type {
             ResponseType::Redirect => {
                 context.redirect(&self.url.redirect_with(redirect_url, &fields))
             }

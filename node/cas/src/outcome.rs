@@ -165,8 +165,8 @@ impl ValidationOutcome {
     }
 
     /// Converts a refusal by the ticket registry.
-    pub fn refused(ticket: &str, refusal: TicketRejection) -> Self {
-        let reason = match refusal {
+    pub fn refused(ticket: &str, rejection: TicketRejection) -> Self {
+        let reason = match rejection {
             TicketRejection::Unknown => RefusalReason::UnknownTicket,
             TicketRejection::Forgotten => RefusalReason::ForgottenTicket,
             TicketRejection::AlreadyUsed => RefusalReason::UsedTicket,
@@ -174,7 +174,7 @@ impl ValidationOutcome {
             TicketRejection::SessionEnded => RefusalReason::SessionEnded,
         };
         // The text must not show whether a guessed id ever existed.
-        let outcome = Self::not_recognized(ticket).with_detail(refusal.as_str());
+        let outcome = Self::not_recognized(ticket).with_detail(rejection.as_str());
         outcome.with_reason(reason)
     }
 

@@ -62,7 +62,7 @@ pub(crate) async fn deliver_pgt(
     // The fragment of a URL is never sent, so it must not affect the decision.
     let url = pgt_url.split('#').next().unwrap_or(pgt_url);
     let (user, service) = (authorized.user().name(), authorized.user().service());
-    let not_created = |cause: &str| {
+    let audit_not_created = |cause: &str| {
         context.audit(
             AuditAction::ProxyGrantingTicketNotCreated,
             Some(user.as_str()),
@@ -89,7 +89,7 @@ pub(crate) async fn deliver_pgt(
                 PgtDelivery::NotAllowed
             }
             CallbackRefusal::Malformed(_) => {
-                not_created(&refusal.to_string());
+                audit_not_created(&refusal.to_string());
                 PgtDelivery::Malformed
             }
         };
@@ -97,7 +97,7 @@ pub(crate) async fn deliver_pgt(
     let pgt = match gate::create_proxy_grant(context, claim, ticket, authorized, url).await {
         Ok(pgt) => pgt,
         Err(error) => {
-            not_created(&error.to_string());
+            audit_not_created(&error.to_string());
             return match error {
                 TicketError::SessionEnded
                 | TicketError::TooLarge
@@ -111,7 +111,7 @@ pub(crate) async fn deliver_pgt(
     if let Err(error) = send_callback(context, &full_url, service.proxy.pins_host(url)).await {
         // Log reference: tickets/pgt-callback
         tracing::warn!(service = service.id, %error, "proxy-granting ticket not delivered");
-        not_created(&error.to_string());
+        audit_not_created(&error.to_string());
         gate::revoke_proxy_grant(context, &pgt.id).await;
         return PgtDelivery::Failed;
     }
@@ -135,12 +135,12 @@ enum CallbackError {
 async fn send_callback(
     context: &RequestContext<'_>,
     url: &str,
-    is_named_host: bool,
+    is_host_pinned: bool,
 ) -> Result<(), CallbackError> {
     let request = OutboundRequest {
         purpose: CallPurpose::ProxyCallback,
         target: CallTarget::parse(url)?,
-        scope: if is_named_host {
+        scope: if is_host_pinned {
             NetworkScope::AllowPrivate
         } else {
             NetworkScope::Public
@@ -205,10 +205,10 @@ fn append_ticket_parameters(url: &str, iou: &str, id: &str) -> String {
 fn redact_url(url: &str) -> String {
     let printable = url.split(char::is_control).next().unwrap_or_default();
     if let Some(url) = Url::parse(printable) {
-        return url.root();
+        return url.raw_origin();
     }
-    let completed = format!("https://{printable}");
-    Url::parse(&completed)
+    let with_scheme = format!("https://{printable}");
+    Url::parse(&with_scheme)
         .map_or("", |url| url.host_and_port())
         .to_owned()
 }

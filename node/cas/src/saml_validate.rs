@@ -31,7 +31,7 @@ pub(crate) async fn post(mut request: HttpRequest) -> Response {
         Ok(body) => saml_request::parse(&body),
         Err(_) => Err(SamlRequestError::TooLarge),
     };
-    let parameters = parameters(&query);
+    let parameters = parse_parameters(&query);
     let target = parameters.as_ref().map_or("", |(target, _)| target);
     let validation = match (&parameters, &parsed) {
         (Err(outcome), _) => Err(outcome.clone()),
@@ -51,7 +51,7 @@ pub(crate) async fn post(mut request: HttpRequest) -> Response {
 }
 
 /// Returns `TARGET` and `renew`. Some clients send `service` instead of `TARGET`.
-fn parameters(query: &Result<Form, FormError>) -> Result<(&str, bool), ValidationOutcome> {
+fn parse_parameters(query: &Result<Form, FormError>) -> Result<(&str, bool), ValidationOutcome> {
     let form = query.as_ref().map_err(ValidationOutcome::bad_request)?;
     let parameter = |name| form.single(name).map_err(ValidationOutcome::bad_request);
     let target = match parameter("TARGET")? {
@@ -68,7 +68,7 @@ fn write_response(
     target: &str,
     saml: Option<&SamlRequest>,
 ) -> Response {
-    let now = context.sso.replica.date_now();
+    let now = context.sso.replica.wall_now();
     let id = |label: &str| {
         let mut hasher = blake3::Hasher::new();
         hasher.update(context.client.request_id.as_bytes());

@@ -81,7 +81,11 @@ impl<'a> ValidationRequest<'a> {
 
     /// Builds the request that claims the ticket's single use in the cluster. It includes every
     /// parameter that can affect the response (rule 4 in `docs/internals/claims.md`).
-    fn claim<'b>(&'b self, request_id: &'b str, ticket: &'b TicketId) -> ClaimRequest<'b> {
+    fn to_claim_request<'b>(
+        &'b self,
+        request_id: &'b str,
+        ticket: &'b TicketId,
+    ) -> ClaimRequest<'b> {
         ClaimRequest {
             request_id,
             endpoint: self.endpoint,
@@ -156,12 +160,14 @@ async fn validate_and_record(
         Err(_) => "a malformed ticket".to_owned(),
     };
     log_ticket(&masked);
-    let (outcome, info) = match &id {
+    let (outcome, ticket_details) = match &id {
         Ok(id) => consume_and_check(context, validation, id).await,
         Err(_) => (ValidationOutcome::not_recognized(validation.ticket), None),
     };
     let service = validation.service;
-    let user = info.as_ref().and_then(|info| info.user.as_deref());
+    let user = ticket_details
+        .as_ref()
+        .and_then(|ticket_details| ticket_details.user.as_deref());
     match &outcome {
         ValidationOutcome::Success(_) => context.audit(
             AuditAction::ServiceTicketValidated,
@@ -171,15 +177,21 @@ async fn validate_and_record(
         ValidationOutcome::Failure(failure) => {
             let (code, text) = (failure.code.as_str(), failure.audit_text());
             let message = format!("{code}: {masked} for {}: {text}", truncate_url(service));
-            let ticket_service = info.as_ref().map(|info| info.service.as_str());
+            let ticket_service = ticket_details
+                .as_ref()
+                .map(|ticket_details| ticket_details.service.as_str());
             let details = RefusalDetails {
                 issued_for: ticket_service
                     .filter(|ticket_service| !service_url::is_same_service(ticket_service, service))
                     .map(str::to_owned),
                 ticket: id.is_ok().then_some(masked),
-                age_ms: info
-                    .as_ref()
-                    .map(|info| context.sso.replica.now().millis_since(info.created)),
+                age_ms: ticket_details.as_ref().map(|ticket_details| {
+                    context
+                        .sso
+                        .replica
+                        .now()
+                        .millis_since(ticket_details.created)
+                }),
                 ..RefusalDetails::new(failure.reason, Some(service))
             };
             context.audit_refusal(
@@ -199,11 +211,12 @@ async fn consume_and_check(
     validation: &ValidationRequest<'_>,
     id: &TicketId,
 ) -> (ValidationOutcome, Option<TicketDetails>) {
-    let claim = validation.claim(&context.client.request_id, id);
+    let claim = validation.to_claim_request(&context.client.request_id, id);
     match gate::consume(context, &claim).await {
-        Err(ConsumeTicketError::Refused(refusal, info)) => {
-            (ValidationOutcome::refused(validation.ticket, refusal), info)
-        }
+        Err(ConsumeTicketError::Refused(rejection, ticket_details)) => (
+            ValidationOutcome::refused(validation.ticket, rejection),
+            ticket_details,
+        ),
         Err(ConsumeTicketError::Undecided) => (ValidationOutcome::undecided(), None),
         Ok(ticket) => (
             check_ticket(context, validation, &claim, &ticket).await,
@@ -263,7 +276,7 @@ async fn check_ticket(
         user: released.user,
         attributes: released.attributes,
         facts,
-        authenticated_at: iso_8601(context.sso.replica.date(authorized.logged_in_at())),
+        authenticated_at: iso_8601(context.sso.replica.to_wall_time(authorized.logged_in_at())),
         pgt_iou,
         proxies: content.proxies.to_vec(),
     }))

@@ -7,7 +7,7 @@ use castor_proto::codec;
 use castor_proto::ids::NodeName;
 use castor_proto::time::WallMs;
 use castor_replication::driver::ReplicationHandle;
-use castor_replication::engine::{Code, OneTimeToken, Value, VoteReport};
+use castor_replication::engine::{Code, OneTimeToken, OneTimeValue, VoteReport};
 use serde::{Deserialize, Serialize};
 
 use crate::peer_query::PeerQueries;
@@ -32,10 +32,14 @@ struct WireReport {
 impl WireReport {
     fn encode(report: VoteReport) -> Self {
         let (mut codes, mut values) = (Vec::new(), Vec::new());
-        for once in report.voted {
-            match once {
-                OneTimeToken::Code(Code { of, step }) => codes.push((of, step)),
-                OneTimeToken::Value(Value { of, since, until }) => values.push((of, since, until)),
+        for token in report.voted {
+            match token {
+                OneTimeToken::Code(Code { of: digest, step }) => codes.push((digest, step)),
+                OneTimeToken::Value(OneTimeValue {
+                    digest,
+                    since,
+                    until,
+                }) => values.push((digest, since, until)),
             }
         }
         Self {
@@ -49,8 +53,14 @@ impl WireReport {
     }
 
     fn decode(self) -> Option<VoteReport> {
-        let code = |(of, step)| OneTimeToken::Code(Code { of, step });
-        let value = |(of, since, until)| OneTimeToken::Value(Value { of, since, until });
+        let code = |(digest, step)| OneTimeToken::Code(Code { of: digest, step });
+        let value = |(digest, since, until)| {
+            OneTimeToken::Value(OneTimeValue {
+                digest,
+                since,
+                until,
+            })
+        };
         let codes = self.codes.into_iter().map(code);
         Some(VoteReport {
             to: codec::decode(&self.to).ok()?,
@@ -111,7 +121,7 @@ mod tests {
 
     #[test]
     fn report_round_trips() {
-        let (of, step, since, until) = (u128::MAX, 60_000_000, 1, 2);
+        let (digest, step, since, until) = (u128::MAX, 60_000_000, 1, 2);
         let report = VoteReport {
             to: Member {
                 node: NodeName::parse("cas1").unwrap(),
@@ -121,9 +131,9 @@ mod tests {
             horizon: 3,
             deleted: (4, WallMs::from_millis(5)),
             voted: vec![
-                OneTimeToken::Code(Code { of, step }),
-                OneTimeToken::Value(Value {
-                    of,
+                OneTimeToken::Code(Code { of: digest, step }),
+                OneTimeToken::Value(OneTimeValue {
+                    digest,
                     since: WallMs::from_millis(since),
                     until: WallMs::from_millis(until),
                 }),

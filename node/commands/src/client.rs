@@ -69,13 +69,13 @@ pub(super) struct AdminClient {
 
 /// Returns the socket path from `--socket`, `--config`, the environment or the default, in that
 /// order. A configuration file is read only with `--config`.
-fn resolve_socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, CommandError> {
+fn resolve_socket(node: &NodeArgs, env_socket: Option<OsString>) -> Result<PathBuf, CommandError> {
     if let Some(socket) = &node.socket {
         return Ok(socket.clone());
     }
     let Some(file) = &node.config else {
-        let variable = variable.filter(|path| !path.is_empty());
-        return Ok(variable.map_or_else(|| DEFAULT_ADMIN_SOCKET.into(), PathBuf::from));
+        let env_socket = env_socket.filter(|path| !path.is_empty());
+        return Ok(env_socket.map_or_else(|| DEFAULT_ADMIN_SOCKET.into(), PathBuf::from));
     };
     let sources = ConfigSources {
         file: Some(file.clone()),
@@ -134,15 +134,19 @@ impl AdminClient {
     /// Like `post`, with a JSON body.
     pub(super) fn post_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
         self.announce_node()?;
-        self.send_json(path, value)
+        self.post_json_quietly(path, value)
     }
 
     /// Like `post_json`, without announcing the node.
-    pub(super) fn send_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
-        self.send_json_with_timeout(path, value, RESPONSE_TIMEOUT)
+    pub(super) fn post_json_quietly(
+        &self,
+        path: &str,
+        value: &impl Serialize,
+    ) -> anyhow::Result<Value> {
+        self.post_json_quietly_with_timeout(path, value, RESPONSE_TIMEOUT)
     }
 
-    pub(super) fn send_json_with_timeout(
+    pub(super) fn post_json_quietly_with_timeout(
         &self,
         path: &str,
         value: &impl Serialize,
@@ -251,8 +255,8 @@ mod tests {
             socket: None,
             config: None,
         };
-        let variable = || Some(OsString::from("/env.sock"));
-        let resolve = |node: &NodeArgs, variable| resolve_socket(node, variable).unwrap();
+        let env_socket = || Some(OsString::from("/env.sock"));
+        let resolve = |node: &NodeArgs, env_socket| resolve_socket(node, env_socket).unwrap();
         assert_eq!(
             resolve(&no_args, None),
             PathBuf::from("/run/castor/admin.sock")
@@ -261,7 +265,7 @@ mod tests {
             resolve(&no_args, Some(OsString::new())),
             resolve(&no_args, None)
         );
-        assert_eq!(resolve(&no_args, variable()), PathBuf::from("/env.sock"));
+        assert_eq!(resolve(&no_args, env_socket()), PathBuf::from("/env.sock"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("castor.toml");
         // The node name is invalid, as one derived from the host name may be.
@@ -274,12 +278,15 @@ mod tests {
             config: Some(file),
             ..no_args.clone()
         };
-        assert_eq!(resolve(&config, variable()), PathBuf::from("/file.sock"));
+        assert_eq!(resolve(&config, env_socket()), PathBuf::from("/file.sock"));
         let option = NodeArgs {
             socket: Some("/option.sock".into()),
             ..no_args
         };
-        assert_eq!(resolve(&option, variable()), PathBuf::from("/option.sock"));
+        assert_eq!(
+            resolve(&option, env_socket()),
+            PathBuf::from("/option.sock")
+        );
     }
 
     #[test]

@@ -106,9 +106,9 @@ fn metadata_warnings(folder: &Path) -> Vec<String> {
 
 /// Returns a warning for each service that falls back to the default theme because its own is not
 /// configured.
-fn theme_warnings(checked: &preflight::NodeInputs) -> Vec<String> {
-    let themes = checked.loaded.config.web.themes.as_ref();
-    let services = checked.services.registry().snapshot();
+fn theme_warnings(inputs: &preflight::NodeInputs) -> Vec<String> {
+    let themes = inputs.loaded.config.web.themes.as_ref();
+    let services = inputs.services.registry().snapshot();
     let unknown = services.iter().filter_map(|service| {
         let (name, theme) = (&service.name, service.theme.as_ref()?);
         let is_known = themes.is_some_and(|themes| themes.0.contains_key(theme));
@@ -121,19 +121,19 @@ pub(super) fn run(args: ConfigArgs) -> CommandResult {
     match args.command {
         ConfigCommand::Check { source } => {
             let file = source.config.display().to_string();
-            let checked = load_and_check(&source.into_sources(), &Clock::system(), &Rng::system())?;
-            for warning in preflight::warnings(&checked.loaded) {
+            let inputs = load_and_check(&source.into_sources(), &Clock::system(), &Rng::system())?;
+            for warning in preflight::warnings(&inputs.loaded) {
                 print_stderr(&format!("warning: {warning}"));
             }
-            for warning in theme_warnings(&checked) {
+            for warning in theme_warnings(&inputs) {
                 print_stderr(&format!("warning: {warning}"));
             }
             // Only warn: one defunct SP must not block the installation of a node.
-            let unusable = metadata_warnings(checked.services.path());
+            let unusable = metadata_warnings(inputs.services.path());
             for message in &unusable {
                 print_stderr(&format!("warning: {message}"));
             }
-            let skipped = checked.skipped_entries();
+            let skipped = inputs.skipped_entries();
             if !skipped.is_empty() {
                 let message = skipped.into_iter().map(|(_, message)| message);
                 let message = message.collect::<Vec<_>>().join("\n");
@@ -147,7 +147,7 @@ pub(super) fn run(args: ConfigArgs) -> CommandResult {
                     pluralize(unusable, "service", "services")
                 ),
             };
-            print(&format!("{file}: {summary}, for node {}\n", checked.node))
+            print(&format!("{file}: {summary}, for node {}\n", inputs.node))
         }
         ConfigCommand::Show {
             source,

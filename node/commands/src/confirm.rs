@@ -165,7 +165,7 @@ pub(super) fn run(args: &ConfirmArgs) -> CommandResult {
     let summaries: Vec<&str> = fingerprints.values().map(String::as_str).collect();
     let request =
         json!({ "marks": fingerprints.keys().collect::<Vec<_>>(), "says": summaries.join(", ") });
-    let response = client.send_json("/admin/v1/missing/confirm", &request)?;
+    let response = client.post_json_quietly("/admin/v1/missing/confirm", &request)?;
     if args.json {
         print_json(&response)?;
     }

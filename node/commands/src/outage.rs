@@ -55,7 +55,7 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
 )]
 pub(super) struct WithoutQuorumArgs {
     /// Duration, at most 24h.
-    #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     time: Option<Duration>,
     /// Requires the quorum again, immediately.
     #[arg(long, conflicts_with = "time")]
@@ -71,7 +71,7 @@ pub(super) struct WithoutQuorumArgs {
 #[error("expected a time from 1s to 24h, such as 4h")]
 struct InvalidDurationError;
 
-fn parse_time(text: &str) -> Result<Duration, InvalidDurationError> {
+fn parse_duration(text: &str) -> Result<Duration, InvalidDurationError> {
     match ConfigDuration::from_toml(&text.into(), Path::new("")) {
         Ok(ConfigDuration(time))
             if (Duration::from_secs(1)..=MAX_QUORUM_OVERRIDE).contains(&time) =>

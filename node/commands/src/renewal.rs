@@ -218,13 +218,13 @@ pub(super) fn split_certificates(pem: &str) -> Vec<String> {
 }
 
 /// Returns `trusted` with `next` added or moved to the start or the end.
-fn add_certificate(trusted: &[String], next: &str, first: bool) -> Vec<String> {
+fn add_certificate(trusted: &[String], next: &str, prepend: bool) -> Vec<String> {
     let mut bundle: Vec<String> = trusted
         .iter()
         .filter(|certificate| *certificate != next)
         .cloned()
         .collect();
-    bundle.insert(if first { 0 } else { bundle.len() }, next.to_owned());
+    bundle.insert(if prepend { 0 } else { bundle.len() }, next.to_owned());
     bundle
 }
 
@@ -287,7 +287,7 @@ mod tests {
     /// Returns whether a node with the files in `verifier` trusts the node certificate in `peer`.
     fn trusts(verifier: &Path, peer: &Path) -> bool {
         let file = |folder: &Path, name: &str| std::fs::read(folder.join(name)).unwrap();
-        let (certificate, key, authority) = (
+        let (certificate, key, ca_pem) = (
             file(peer, "cas1/node.pem"),
             file(peer, "cas1/node.key"),
             file(verifier, "ca.pem"),
@@ -295,7 +295,7 @@ mod tests {
         let pem = IdentityPem {
             certificate: &certificate,
             key: &key,
-            ca: &authority,
+            ca: &ca_pem,
         };
         let node = NodeName::parse("cas1").unwrap();
         NodeIdentity::from_pem(&pem, "blue", &node, Clock::system().wall_ms()).is_ok()
@@ -307,20 +307,20 @@ mod tests {
         let dir = root.path().join("0");
         std::fs::create_dir_all(dir.join("cas1")).unwrap();
         let node = NodeName::parse("cas1").unwrap();
-        let authority = CertificateAuthority::create("blue", now, 10).unwrap();
-        let web = CertificateAuthority::create_web("blue", now, 10).unwrap();
+        let node_ca = CertificateAuthority::create("blue", now, 10).unwrap();
+        let web_ca = CertificateAuthority::create_web("blue", now, 10).unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.join(name), text).unwrap();
-        for (name, ca) in [("ca", &authority), ("http-ca", &web)] {
+        for (name, ca) in [("ca", &node_ca), ("http-ca", &web_ca)] {
             write(&format!("{name}.pem"), ca.certificate_pem());
             write(&format!("{name}.key"), ca.key_pem());
         }
-        let pem = authority.issue_node(&node, now, 5).unwrap();
+        let pem = node_ca.issue_node(&node, now, 5).unwrap();
         let names = [
             "10.0.0.1".to_owned(),
             "sso.example.org".to_owned(),
             "::1".to_owned(),
         ];
-        let http = web.issue_web(&names, now, 5).unwrap();
+        let http = web_ca.issue_web(&names, now, 5).unwrap();
         for (name, pem) in [("node", &pem), ("http", &http)] {
             write(&format!("cas1/{name}.pem"), &pem.certificate);
             write(&format!("cas1/{name}.key"), &pem.key);
@@ -351,9 +351,9 @@ mod tests {
             names
         );
         assert!(!steps[3].join("ca.next.key").exists());
-        let again = advance_ca_rotation(&steps[3], now).unwrap();
+        let next_rotation = advance_ca_rotation(&steps[3], now).unwrap();
         assert!(
-            again.message.starts_with("step 1"),
+            next_rotation.message.starts_with("step 1"),
             "the next rotation starts at step 1"
         );
     }

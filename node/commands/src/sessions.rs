@@ -88,12 +88,12 @@ struct SessionFilterArgs {
     #[arg(long)]
     address: Option<String>,
     /// Minimum time since login: seconds, or a duration such as 90m, 2h or 7d.
-    #[arg(long, value_name = "AGE", value_parser = age)]
+    #[arg(long, value_name = "AGE", value_parser = parse_age_secs)]
     older_than: Option<u64>,
 }
 
 /// Parses a number of seconds, or a duration in configuration syntax.
-pub(super) fn age(text: &str) -> anyhow::Result<u64> {
+pub(super) fn parse_age_secs(text: &str) -> anyhow::Result<u64> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
     }
@@ -284,10 +284,16 @@ mod tests {
     #[test]
     fn age_accepts_seconds_or_duration() {
         for (text, seconds) in [("0", 0), ("7200", 7_200), ("90m", 5_400), ("7d", 604_800)] {
-            assert_eq!(age(text).unwrap(), seconds, "{text}");
+            assert_eq!(parse_age_secs(text).unwrap(), seconds, "{text}");
         }
         for text in ["", "-1", "2 weeks", "1.5h"] {
-            assert!(age(text).unwrap_err().to_string().contains("90m"), "{text}");
+            assert!(
+                parse_age_secs(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("90m"),
+                "{text}"
+            );
         }
     }
 

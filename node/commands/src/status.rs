@@ -235,7 +235,11 @@ fn render_text(status: &NodeStatus) -> String {
     if let Some(Some(seconds @ 1..)) = status.votes_on_codes_in_seconds {
         out.push_str(&format!("joins the MFA quorum in {seconds} s\n"));
     }
-    if let Some(bootstrap) = status.bootstrap.as_ref().filter(|item| !item.done) {
+    if let Some(bootstrap) = status
+        .bootstrap
+        .as_ref()
+        .filter(|bootstrap| !bootstrap.done)
+    {
         out.push_str(&format_bootstrap(bootstrap));
     }
     if status.clock_ok == Some(false) {

@@ -60,12 +60,11 @@ fn pki_init_and_issue_create_valid_node_identity() {
         assert_eq!(mode(&path_to(name)), expected, "{name}");
     }
     let read = |name: &str| std::fs::read(path_to(name)).unwrap();
-    let (certificate, key, authority) =
-        (read("cas1/node.pem"), read("cas1/node.key"), read("ca.pem"));
+    let (certificate, key, ca_pem) = (read("cas1/node.pem"), read("cas1/node.key"), read("ca.pem"));
     let pem = castor_replication::driver::tls::IdentityPem {
         certificate: &certificate,
         key: &key,
-        ca: &authority,
+        ca: &ca_pem,
     };
     let node = castor_proto::ids::NodeName::parse("cas1").unwrap();
     let now = castor_util::clock::Clock::system().wall_ms();
@@ -99,21 +98,21 @@ fn pki_does_not_overwrite_without_force() {
 fn renew_rejects_unknown_node() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
-    let elsewhere = dir.path().join("elsewhere/host");
-    let elsewhere = elsewhere.to_str().unwrap();
+    let out_dir = dir.path().join("elsewhere/host");
+    let out_dir = out_dir.to_str().unwrap();
     run_pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
     let failure = error_message(run_pki(&["renew", "cas1", "--dir", folder]));
     assert!(failure.contains("castor pki issue cas1"), "{failure}");
-    run_pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
+    run_pki(&["renew", "cas7", "--dir", folder, "--out", out_dir]).unwrap();
     run_pki(&["issue", "cas1", "--dir", folder]).unwrap();
     run_pki(&["issue", "cas2", "--dir", folder]).unwrap();
-    for out in [&[][..], &["--out", elsewhere]] {
+    for out in [&[][..], &["--out", out_dir]] {
         let mistyped = [&["renew", "csa1", "--dir", folder], out].concat();
         let failure = error_message(run_pki(&mistyped));
         assert!(failure.contains("cas1, cas2"), "{failure}");
     }
     assert!(!dir.path().join("csa1").exists());
-    run_pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
+    run_pki(&["renew", "cas7", "--dir", folder, "--out", out_dir]).unwrap();
 }
 
 #[test]
@@ -321,10 +320,10 @@ fn assert_page_is_current(page: &str, text: &str) {
         std::fs::write(&path, text).unwrap();
     }
     let current = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = current.lines().zip(text.lines()).find(|(a, b)| a != b);
+    let first_difference = current.lines().zip(text.lines()).find(|(a, b)| a != b);
     assert!(
         current == text,
-        "docs/{page} is not current, first difference: {differs:?}; CASTOR_BLESS=1 writes it"
+        "docs/{page} is not current, first difference: {first_difference:?}; CASTOR_BLESS=1 writes it"
     );
 }
 

@@ -31,7 +31,7 @@ pub struct AttributeSource {
     /// The file with the database password.
     pub password_file: Option<PathBuf>,
     /// Whether to use TLS and verify the server's host name.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub tls: bool,
     /// PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
@@ -42,10 +42,10 @@ pub struct AttributeSource {
     /// The column with its value.
     pub value_column: Option<String>,
     /// The size limit of the connection pool.
-    #[serde(default = "connections")]
+    #[serde(default = "default_connections")]
     pub connections: u32,
     /// The response timeout.
-    #[serde(default = "answer_time")]
+    #[serde(default = "default_answer_time")]
     pub answer_time: String,
     /// JSON or TOML file with users and their attributes.
     pub file: Option<PathBuf>,
@@ -61,7 +61,7 @@ pub struct AttributeSource {
     #[serde(default)]
     pub merge: AttributeMergeStrategy,
     /// How long a user's attributes are cached.
-    #[serde(default = "cache")]
+    #[serde(default = "default_cache")]
     pub cache: String,
     /// Whether users can log in without these attributes while the source is unavailable.
     #[serde(default)]
@@ -104,19 +104,19 @@ pub enum AttributeMergeStrategy {
     First,
 }
 
-pub(super) fn yes() -> bool {
+pub(super) fn default_true() -> bool {
     true
 }
 
-pub(super) fn connections() -> u32 {
+pub(super) fn default_connections() -> u32 {
     5
 }
 
-pub(super) fn answer_time() -> String {
+pub(super) fn default_answer_time() -> String {
     "2s".to_owned()
 }
 
-fn cache() -> String {
+fn default_cache() -> String {
     "10m".to_owned()
 }
 

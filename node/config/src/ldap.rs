@@ -30,7 +30,7 @@ pub struct DirectoryConfigs(pub Vec<DirectoryConfig>);
 #[serde(deny_unknown_fields)]
 pub struct DirectoryConfig {
     /// The handler name that appears in the audit log, in metrics and in responses to services.
-    #[serde(default = "name")]
+    #[serde(default = "default_name")]
     pub name: String,
     /// `ldaps://HOST` URLs, in failover order.
     pub urls: Vec<String>,
@@ -49,13 +49,13 @@ pub struct DirectoryConfig {
     #[serde(default)]
     pub scope: DirectoryScope,
     /// The search filter for a user name.
-    #[serde(default = "filter")]
+    #[serde(default = "default_filter")]
     pub filter: String,
     /// A template for the name that users bind with instead of their DN, such as
     /// `{user}@example.edu`.
     pub bind_as: Option<String>,
     /// The attribute with the user name.
-    #[serde(default = "user_name")]
+    #[serde(default = "default_user_name")]
     pub user_name: String,
     /// The attribute with a user's permanent id, which survives renames. Defaults to the usual
     /// attribute for the type of server. An empty string means that there is none.
@@ -66,10 +66,10 @@ pub struct DirectoryConfig {
     /// How to find a user's groups.
     pub groups: Option<GroupSearchConfig>,
     /// The connection limit. It applies separately to searches and to password checks.
-    #[serde(default = "connections")]
+    #[serde(default = "default_connections")]
     pub connections: usize,
     /// The response timeout.
-    #[serde(default = "answer_time")]
+    #[serde(default = "default_answer_time")]
     pub answer_time: String,
     /// Whether to continue with the next directory when this one is unavailable.
     #[serde(default)]
@@ -79,10 +79,10 @@ pub struct DirectoryConfig {
     #[serde(default)]
     pub tell_locked: bool,
     /// How soon a user's sessions end after the account is disabled or removed.
-    #[serde(default = "absent_after")]
+    #[serde(default = "default_absent_after")]
     pub absent_after: String,
     /// How long before a password expires the user is warned.
-    #[serde(default = "warn_before")]
+    #[serde(default = "default_warn_before")]
     pub warn_before: String,
     /// Whether users can change an expired password.
     #[serde(default)]
@@ -127,56 +127,56 @@ pub struct GroupSearchConfig {
     /// The base DN for group searches.
     pub base: String,
     /// The search filter for a user's groups.
-    #[serde(default = "group_filter")]
+    #[serde(default = "default_group_filter")]
     pub filter: String,
     /// The attribute of a group entry that is released to services.
-    #[serde(default = "group_name")]
+    #[serde(default = "default_group_name")]
     pub attribute: String,
     /// The name of the user attribute that lists the groups.
-    #[serde(default = "member_of")]
+    #[serde(default = "default_member_of")]
     pub name: String,
     /// How many levels of nested groups are searched.
     #[serde(default)]
     pub nested: u8,
 }
 
-fn name() -> String {
+fn default_name() -> String {
     "ldap".to_owned()
 }
 
-fn filter() -> String {
+fn default_filter() -> String {
     "(uid={user})".to_owned()
 }
 
-fn user_name() -> String {
+fn default_user_name() -> String {
     "uid".to_owned()
 }
 
-fn connections() -> usize {
+fn default_connections() -> usize {
     10
 }
 
-fn answer_time() -> String {
+fn default_answer_time() -> String {
     "5s".to_owned()
 }
 
-fn absent_after() -> String {
+fn default_absent_after() -> String {
     "10m".to_owned()
 }
 
-fn warn_before() -> String {
+fn default_warn_before() -> String {
     "14d".to_owned()
 }
 
-fn group_filter() -> String {
+fn default_group_filter() -> String {
     "(member={dn})".to_owned()
 }
 
-fn group_name() -> String {
+fn default_group_name() -> String {
     "cn".to_owned()
 }
 
-fn member_of() -> String {
+fn default_member_of() -> String {
     "memberOf".to_owned()
 }
 

@@ -219,8 +219,8 @@ impl Config {
     pub fn target_voters(&self) -> VoterSet {
         let voters: VoterSet = self.factors.voters.iter().cloned().collect();
         let cluster = &self.cluster;
-        let finds_address = cluster.listen.ip().is_unspecified() && !cluster.seeds.is_empty();
-        if voters.is_empty() && cluster.advertise.is_none() && !finds_address {
+        let detects_address = cluster.listen.ip().is_unspecified() && !cluster.seeds.is_empty();
+        if voters.is_empty() && cluster.advertise.is_none() && !detects_address {
             return self.node.resolved_name().into_iter().collect();
         }
         voters
@@ -316,7 +316,7 @@ pub fn load_text(sources: &ConfigSources, text: &str) -> Result<LoadedConfig, Co
     loaded.entries = entries;
     // Keep the secrets in memory: their files may be gone by the time a cluster-wide setting
     // changes.
-    for secret in loaded.resolved.iter().filter(|item| item.secret) {
+    for secret in loaded.resolved.iter().filter(|setting| setting.secret) {
         if let Some(value) = &secret.value {
             loaded.entries.remove(&format!("{}_file", secret.key));
             let raw = RawSettingValue::Toml(value.clone());

@@ -179,12 +179,12 @@ impl ConfigSources {
                 continue;
             };
             let key = key.trim().to_owned();
-            let file = format!("{key}_file");
-            if known_keys.contains(&file) {
+            let file_key = format!("{key}_file");
+            if known_keys.contains(&file_key) {
                 // Only secrets have a `_file` variant.
                 problems.push(ConfigProblem::new(format!(
                     "--set {key}: a secret on the command line is visible to all users of this \
-                     machine; write it to a file and use --set {file}=PATH"
+                     machine; write it to a file and use --set {file_key}=PATH"
                 )));
                 continue;
             }

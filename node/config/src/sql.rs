@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::attributes::{DatabaseSettings, RESPONSE_TIMEOUT_RANGE, answer_time, connections, yes};
+use super::attributes::{
+    DatabaseSettings, RESPONSE_TIMEOUT_RANGE, default_answer_time, default_connections,
+    default_true,
+};
 use super::errors::{DurationError, SourceConfigError};
 use super::ldap::{DirectoryConfigs, parse_duration_in_range, validate_source_name};
 use super::value::{SettingValue, ValueError};
@@ -25,26 +28,26 @@ pub struct UserDatabaseConfigs(pub Vec<UserDatabaseConfig>);
 #[serde(deny_unknown_fields)]
 pub struct UserDatabaseConfig {
     /// Its name as an authentication handler.
-    #[serde(default = "name")]
+    #[serde(default = "default_name")]
     pub name: String,
     url: String,
     /// The file with the password of the database user.
     pub password_file: Option<PathBuf>,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     tls: bool,
     /// PEM file of CAs to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
-    #[serde(default = "connections")]
+    #[serde(default = "default_connections")]
     connections: u32,
-    #[serde(default = "answer_time")]
+    #[serde(default = "default_answer_time")]
     answer_time: String,
     /// The query that returns the row for `{user}`.
     query: String,
     /// The column with the user name that services receive.
-    #[serde(default = "user_column")]
+    #[serde(default = "default_user_column")]
     pub user_column: String,
     /// The column with the hash.
-    #[serde(default = "password_column")]
+    #[serde(default = "default_password_column")]
     pub password_column: String,
     /// The column with the user's permanent id.
     pub id_column: Option<String>,
@@ -68,7 +71,7 @@ pub struct UserDatabaseConfig {
     /// Whether to continue with the next handler while this database is unavailable.
     #[serde(default)]
     pub optional: bool,
-    #[serde(default = "absent_after")]
+    #[serde(default = "default_absent_after")]
     absent_after: String,
 }
 
@@ -111,19 +114,19 @@ impl HashFormat {
     }
 }
 
-fn name() -> String {
+fn default_name() -> String {
     "sql".to_owned()
 }
 
-fn user_column() -> String {
+fn default_user_column() -> String {
     "username".to_owned()
 }
 
-fn password_column() -> String {
+fn default_password_column() -> String {
     "password".to_owned()
 }
 
-fn absent_after() -> String {
+fn default_absent_after() -> String {
     "5m".to_owned()
 }
 

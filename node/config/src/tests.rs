@@ -384,7 +384,7 @@ fn defaults_in_reference_are_valid() {
     let from_file = loaded
         .resolved
         .iter()
-        .filter(|item| matches!(item.origin, source::SettingOrigin::File { .. }))
+        .filter(|setting| matches!(setting.origin, source::SettingOrigin::File { .. }))
         .count();
     let with_default = sections()
         .iter()

@@ -221,8 +221,8 @@ fn build_ldif(password: &str, secret: &str) -> String {
          dn: ou=people,{SUFFIX}\nobjectClass: organizationalUnit\n\n\
          dn: ou=groups,{SUFFIX}\nobjectClass: organizationalUnit\n\n"
     );
-    let since = Clock::system().timestamp() - EXPIRING_PASSWORD_AGE;
-    let since = since
+    let changed_time = Clock::system().timestamp() - EXPIRING_PASSWORD_AGE;
+    let changed_time = changed_time
         .strftime("pwdChangedTime: %Y%m%d%H%M%SZ\n")
         .to_string();
     for (uid, name, state) in [
@@ -232,7 +232,7 @@ fn build_ldif(password: &str, secret: &str) -> String {
             "Eva Example",
             "pwdChangedTime: 20200101000000Z\n",
         ),
-        (EXPIRING_USER, "Ivy Example", &since),
+        (EXPIRING_USER, "Ivy Example", &changed_time),
         (
             LOCKED_USER,
             "Lou Example",

@@ -106,7 +106,7 @@ impl NodeFiles {
         format!("http://127.0.0.1:{}", self.state.ops_port)
     }
 
-    fn pki(&self, file: &str) -> PathBuf {
+    fn file_path(&self, file: &str) -> PathBuf {
         self.folder.join(file)
     }
 }
@@ -371,7 +371,7 @@ fn base_table(
     let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port).to_string();
     let path = |path: &Path| path.to_string_lossy().into_owned();
     let seeds = nodes.iter().map(|node| loopback(node.state.cluster_port));
-    let text = NodeTemplateParams {
+    let params = NodeTemplateParams {
         node: node.state.name.clone(),
         http: SocketAddr::new(node.listen, node.state.http_port).to_string(),
         proxies: vec!["127.0.0.1".to_owned(), "::1".to_owned()],
@@ -391,14 +391,14 @@ fn base_table(
         audit: path(&node.folder.join(AUDIT_FOLDER).join("audit.log")),
         ..NodeTemplateParams::default()
     };
-    let mut table: Table = toml::from_str(&text.render()?)?;
+    let mut table: Table = toml::from_str(&params.render()?)?;
     for (key, target) in [
         ("node.demo_folder", dir.to_owned()),
         ("node.state_folder", node.folder.join("state")),
         ("ops.admin_socket", node.admin_socket.clone()),
         ("cluster.ca_file", dir.join("pki/ca.pem")),
-        ("cluster.certificate", node.pki("node.pem")),
-        ("cluster.key", node.pki("node.key")),
+        ("cluster.certificate", node.file_path("node.pem")),
+        ("cluster.key", node.file_path("node.key")),
         ("cluster.keyring_file", dir.join("pki/keyring")),
         ("authn.file.path", dir.join("users.toml")),
         ("services.folder", dir.join("services")),
@@ -540,7 +540,7 @@ mod tests {
     fn keys_certificates_and_edits_are_kept() {
         let demo = Fixture::new(&[]);
         let dir = demo.dir.path();
-        let make = || {
+        let generate_files = || {
             super::super::secrets::create_missing(
                 dir,
                 &demo.nodes,
@@ -557,10 +557,10 @@ mod tests {
                 read(dir.join("services").join(LOCAL_DEFINITION)),
             ]
         };
-        let first = make();
+        let first = generate_files();
         let local = dir.join("services").join(LOCAL_DEFINITION);
         std::fs::write(&local, b"edited").unwrap();
-        let second = make();
+        let second = generate_files();
         assert_eq!(first[..3], second[..3]);
         assert_eq!(second[3], b"edited");
     }
@@ -643,19 +643,19 @@ mod tests {
         let public = Fixture::new(&["--listen", "0.0.0.0", "--host", "x", "--services", &folder]);
         let services_dir = public.dir.path().join("services");
         write_services(public.dir.path(), &public.args, 8484).unwrap();
-        for earlier in ["Old-1.json", "below/Old-2.json", "Old-3.yml"] {
-            let earlier = services_dir.join(earlier);
-            std::fs::create_dir_all(earlier.parent().unwrap()).unwrap();
+        for stray in ["Old-1.json", "below/Old-2.json", "Old-3.yml"] {
+            let stray = services_dir.join(stray);
+            std::fs::create_dir_all(stray.parent().unwrap()).unwrap();
             std::fs::write(
-                &earlier,
+                &stray,
                 "--- !<org.apereo.cas.services.CasRegisteredService>\nid: 3\n",
             )
             .unwrap();
             let error = write_services(public.dir.path(), &public.args, 8484).unwrap_err();
             let error = format!("{error:#}");
-            assert!(error.contains(&earlier.display().to_string()), "{error}");
+            assert!(error.contains(&stray.display().to_string()), "{error}");
             assert!(!error.contains("App-7"), "{error}");
-            std::fs::remove_file(earlier).unwrap();
+            std::fs::remove_file(stray).unwrap();
         }
         write_services(public.dir.path(), &public.args, 8484).unwrap();
         // The previous run copied this file, but it is no longer supplied.

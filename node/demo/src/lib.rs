@@ -228,12 +228,12 @@ impl DemoFolder {
         }
         let public_url = self.public_url(args);
         wait_for_page(&client, &format!("{public_url}/login?choose=password")).await?;
-        let (key, factors, nodes_by_tag) = tokio::join!(
+        let (keys_result, factors, nodes_by_tag) = tokio::join!(
             signing_keys::create_missing(&client, &self.nodes),
             self.enroll_factors(args, &public_url, &client),
             self.node_tags(args, &public_url, &client),
         );
-        if let Err(error) = key {
+        if let Err(error) = keys_result {
             output::note(&format!(
                 "Users cannot log in to the SAML and OIDC applications: {error:#}"
             ));

@@ -469,12 +469,12 @@ mod tests {
         second.finalize_ports(dir.path()).unwrap();
         let kept = load(dir.path(), None, true).unwrap();
         assert_eq!(kept, second, "the ports must not change");
-        let without: String = std::fs::read_to_string(dir.path().join(STATE_FILE))
+        let legacy_json: String = std::fs::read_to_string(dir.path().join(STATE_FILE))
             .unwrap()
             .replace(",\n  \"up\": true", "");
-        assert!(!without.contains("\"up\""), "{without}");
+        assert!(!legacy_json.contains("\"up\""), "{legacy_json}");
         assert!(
-            DemoState::parse(&without).unwrap().ports_are_final,
+            DemoState::parse(&legacy_json).unwrap().ports_are_final,
             "ports in an older state file are final"
         );
     }

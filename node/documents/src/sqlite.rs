@@ -124,7 +124,7 @@ impl SqliteDisk {
 
     /// Opens the file and checks its owner and format. Returns `Ok(None)` if it is corrupt.
     fn open(&self, path: &Path) -> Result<Option<Connection>, DiskError> {
-        let connection = match self.try_open(path) {
+        let connection = match self.open_connection(path) {
             Ok(connection) => connection,
             Err(error) if is_corruption(&error) => return Ok(None),
             Err(error) => return Err(self.map_sqlite_error(&error)),
@@ -160,7 +160,7 @@ impl SqliteDisk {
         }
     }
 
-    fn try_open(&self, path: &Path) -> rusqlite::Result<Connection> {
+    fn open_connection(&self, path: &Path) -> rusqlite::Result<Connection> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_CREATE
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -237,28 +237,29 @@ impl SqliteDisk {
     /// Loads an unwritable store from a temporary copy, because the newest changes are in its log.
     /// If that also fails, the node relies on its peers' documents.
     fn load_read_only(&self, reason: DiskError) -> DiskContents {
-        let copy = std::env::temp_dir().join(format!("castor-documents-{}", std::process::id()));
+        let temp_folder =
+            std::env::temp_dir().join(format!("castor-documents-{}", std::process::id()));
         let read = || -> Result<DiskContents, DiskError> {
             let to_error = |error: std::io::Error| DiskError::Failed(error.to_string());
             // A killed process with the same pid may have left this folder.
-            drop(std::fs::remove_dir_all(&copy));
+            drop(std::fs::remove_dir_all(&temp_folder));
             let mut builder = std::fs::DirBuilder::new();
-            builder.mode(0o700).create(&copy).map_err(to_error)?;
+            builder.mode(0o700).create(&temp_folder).map_err(to_error)?;
             for suffix in FILE_SUFFIXES {
                 match std::fs::copy(
                     self.path_with_suffix(suffix),
-                    copy.join(format!("documents{suffix}")),
+                    temp_folder.join(format!("documents{suffix}")),
                 ) {
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                     copied => drop(copied.map_err(to_error)?),
                 }
             }
-            let connection = self.open(&copy.join("documents"))?;
+            let connection = self.open(&temp_folder.join("documents"))?;
             let connection = connection.ok_or_else(|| self.foreign_error("is damaged"))?;
             self.read_versions(&connection)
         };
         let loaded = read();
-        drop(std::fs::remove_dir_all(&copy));
+        drop(std::fs::remove_dir_all(&temp_folder));
         let loaded = loaded.unwrap_or_else(|error| {
             tracing::error!(%error, "the documents on the disk cannot be read");
             DiskContents::default()
@@ -313,11 +314,11 @@ impl Disk for SqliteDisk {
         let (connection, quarantined) = match opened {
             Some(connection) => (connection, None),
             None => {
-                let damaged = self.quarantine()?;
+                let quarantine_path = self.quarantine()?;
                 let new = self.open(&self.path)?;
                 let new = new
                     .ok_or_else(|| DiskError::Failed("the newly created file is corrupt".into()))?;
-                (new, Some(damaged))
+                (new, Some(quarantine_path))
             }
         };
         let loaded = self.read_versions(&connection)?;

@@ -115,13 +115,13 @@ mod tests {
     proptest! {
         #[test]
         fn new_stamp_is_later_than_newest(
-            epoch in 0_u32..3, ms in 0_u64..5, counter in prop_oneof![0_u32..3, Just(u32::MAX)], own in 0_u32..3, now in 0_u64..5
+            epoch in 0_u32..3, ms in 0_u64..5, counter in prop_oneof![0_u32..3, Just(u32::MAX)], local_epoch in 0_u32..3, now in 0_u64..5
         ) {
             let (ms, now) = (WallMs::from_millis(ms), WallMs::from_millis(now));
-            let known = VersionStamp { epoch, ms, counter, node: node("n2") };
+            let newest = VersionStamp { epoch, ms, counter, node: node("n2") };
             for name in ["n1", "n2", "n3"] {
-                let new = VersionStamp::after(Some(&known), own, now, &node(name));
-                prop_assert!(new > known);
+                let new = VersionStamp::after(Some(&newest), local_epoch, now, &node(name));
+                prop_assert!(new > newest);
                 prop_assert_eq!(new.to_string().parse(), Ok(new));
             }
         }

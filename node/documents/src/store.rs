@@ -158,7 +158,7 @@ impl DocumentStore {
     fn recover(&mut self, error: &DiskError) {
         let mut reloaded = VersionSet::new(self.limits);
         let loaded = self.disk.load();
-        let damaged = loaded
+        let was_quarantined = loaded
             .as_ref()
             .is_ok_and(|loaded| loaded.quarantined.is_some());
         if let Ok(DiskContents {
@@ -180,7 +180,7 @@ impl DocumentStore {
         let missing: Vec<DocumentVersion> = versions.iter().filter(is_missing).cloned().collect();
         drop(versions);
         let is_complete = is_writable
-            && (missing.is_empty() || damaged && self.disk.commit(&missing, &[]).is_ok());
+            && (missing.is_empty() || was_quarantined && self.disk.commit(&missing, &[]).is_ok());
         if is_complete {
             for version in missing {
                 reloaded.join(version);

@@ -211,12 +211,17 @@ pub(crate) mod tests {
         NodeName::parse(&format!("n{number}")).unwrap()
     }
 
-    pub(crate) fn version(key: u8, ms: u64, by: u8, content: Option<&str>) -> DocumentVersion {
+    pub(crate) fn version(
+        key: u8,
+        ms: u64,
+        node_number: u8,
+        content: Option<&str>,
+    ) -> DocumentVersion {
         let stamp = VersionStamp {
             epoch: 0,
             ms: WallMs::from_millis(ms),
             counter: 0,
-            node: node(by),
+            node: node(node_number),
         };
         let content = content.map(str::to_owned);
         DocumentVersion::new(
@@ -230,8 +235,9 @@ pub(crate) mod tests {
     }
 
     fn any_version() -> impl Strategy<Value = DocumentVersion> {
-        (0_u8..3, 0_u64..6, 0_u8..3, prop::option::of("[ab]"))
-            .prop_map(|(key, ms, by, content)| version(key, ms, by, content.as_deref()))
+        (0_u8..3, 0_u64..6, 0_u8..3, prop::option::of("[ab]")).prop_map(
+            |(key, ms, node_number, content)| version(key, ms, node_number, content.as_deref()),
+        )
     }
 
     fn stored(versions: &[DocumentVersion]) -> VersionSet {
@@ -253,23 +259,23 @@ pub(crate) mod tests {
             (versions, shuffled) in prop::collection::vec(any_version(), 0..30)
                 .prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle()))
         ) {
-            let (one, other) = (stored(&versions), stored(&shuffled));
-            prop_assert_eq!(texts(&one), texts(&other));
-            prop_assert_eq!(one.digest(), other.digest());
-            prop_assert!(one.differing(other.summary()).is_empty());
+            let (local, other) = (stored(&versions), stored(&shuffled));
+            prop_assert_eq!(texts(&local), texts(&other));
+            prop_assert_eq!(local.digest(), other.digest());
+            prop_assert!(local.differing(other.summary()).is_empty());
         }
 
         #[test]
         fn summaries_locate_differences(
-            versions in prop::collection::vec(any_version(), 1..20), more in any_version()
+            versions in prop::collection::vec(any_version(), 1..20), extra_version in any_version()
         ) {
-            let one = stored(&versions);
-            let mut other = one.clone();
-            let joined = other.join(more.clone());
-            let differing = one.differing(other.summary());
-            let expected: Vec<DocumentId> = matches!(joined, JoinOutcome::New { .. }).then(|| more.id().clone()).into_iter().collect();
+            let local = stored(&versions);
+            let mut other = local.clone();
+            let joined = other.join(extra_version.clone());
+            let differing = local.differing(other.summary());
+            let expected: Vec<DocumentId> = matches!(joined, JoinOutcome::New { .. }).then(|| extra_version.id().clone()).into_iter().collect();
             prop_assert_eq!(differing, expected);
-            prop_assert_eq!(one.digest() == other.digest(), joined == JoinOutcome::Ignored);
+            prop_assert_eq!(local.digest() == other.digest(), joined == JoinOutcome::Ignored);
         }
     }
 
@@ -285,8 +291,8 @@ pub(crate) mod tests {
     fn concurrent_edit_is_conflict_until_next_edit() {
         let mut versions = VersionSet::new(|_| 50);
         let id = DocumentId::new("service", "1");
-        let edit = |versions: &VersionSet, by: u8, now: u64, content: &str| {
-            let stamp = versions.next_stamp(&id, WallMs::from_millis(now), &node(by));
+        let edit = |versions: &VersionSet, node_number: u8, now: u64, content: &str| {
+            let stamp = versions.next_stamp(&id, WallMs::from_millis(now), &node(node_number));
             let base = versions.latest(&id).map(|version| version.stamp().clone());
             DocumentVersion::new(id.clone(), stamp, base, "jane", Some(content.to_owned())).unwrap()
         };

@@ -87,7 +87,7 @@ fn to_half_width(c: char) -> char {
 }
 
 /// The digit zero of each supported script. The digits 1 to 9 are the next nine code points.
-const ZEROS: [char; 19] = [
+const DIGIT_ZEROS: [char; 19] = [
     '0', '\u{660}', '\u{6f0}', '\u{7c0}', '\u{966}', '\u{9e6}', '\u{a66}', '\u{ae6}', '\u{b66}',
     '\u{be6}', '\u{c66}', '\u{ce6}', '\u{d66}', '\u{e50}', '\u{ed0}', '\u{f20}', '\u{1040}',
     '\u{17e0}', '\u{1810}',
@@ -100,7 +100,7 @@ pub(crate) fn parse_digits(input: &str, code: &mut [u8]) -> bool {
     for c in input.chars().filter(|c| !is_separator(*c)) {
         let c = u32::from(to_half_width(c));
         let digit = |zero: char| c.checked_sub(zero.into()).filter(|digit| *digit < 10);
-        match (slots.next(), ZEROS.into_iter().find_map(digit)) {
+        match (slots.next(), DIGIT_ZEROS.into_iter().find_map(digit)) {
             (Some(slot), Some(digit)) => *slot = b'0' + digit as u8,
             _ => return false,
         }

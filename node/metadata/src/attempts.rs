@@ -164,8 +164,8 @@ impl FetchAttempts {
     /// Returns whether the last fetch from a source failed without delivering a document.
     pub(crate) fn is_unreachable(&self, source: &str) -> bool {
         let inner = self.lock();
-        let failed = inner.failures.get(source);
-        failed.is_some_and(|failed| !failed.error.is_rejected)
+        let failure = inner.failures.get(source);
+        failure.is_some_and(|failure| !failure.error.is_rejected)
     }
 
     /// Returns why the last attempt at a URL failed. During an outage, the rate limit prevents most
@@ -210,21 +210,22 @@ impl FetchAttempts {
             }
         }
         // A result for one SP must not clear the rejection of another SP's metadata.
-        let is_other_rejection =
-            |failed: &SourceFailure| failed.error.is_rejected && failed.url != url;
+        let is_other_rejection = |source_failure: &SourceFailure| {
+            source_failure.error.is_rejected && source_failure.url != url
+        };
         let is_rejected = outcome.as_ref().is_err_and(|failure| failure.is_rejected);
         if !is_rejected && inner.failures.get(&source).is_some_and(is_other_rejection) {
             return;
         }
         let previous = inner.failures.remove(&source);
         if let Err(error) = outcome {
-            let failed = SourceFailure {
+            let source_failure = SourceFailure {
                 url: url.to_owned(),
                 first_at: previous.map_or(now, |previous| previous.first_at),
                 last_at: now,
                 error,
             };
-            inner.failures.insert(source, failed);
+            inner.failures.insert(source, source_failure);
         }
     }
 
@@ -237,13 +238,13 @@ impl FetchAttempts {
         now: Timestamp,
     ) {
         let inner = &mut *self.lock();
-        inner.failures.retain(|source, failed| {
+        inner.failures.retain(|source, failure| {
             let is_running = inner
                 .attempts
                 .get(source)
                 .is_some_and(FetchAttempt::is_running);
-            last_fetch(source).is_some_and(|last_fetch| last_fetch <= failed.last_at)
-                && (is_running || elapsed(failed.last_at, now) < PERSISTENT_FAILURE_AFTER)
+            last_fetch(source).is_some_and(|last_fetch| last_fetch <= failure.last_at)
+                && (is_running || elapsed(failure.last_at, now) < PERSISTENT_FAILURE_AFTER)
         });
     }
 
@@ -251,9 +252,9 @@ impl FetchAttempts {
     pub(crate) fn report(&self) -> Vec<ServiceProviderInfo> {
         let inner = self.lock();
         let failures = inner.failures.iter();
-        let rows = failures.map(|(source, failed)| ServiceProviderInfo {
+        let rows = failures.map(|(source, failure)| ServiceProviderInfo {
             source: Some(source.clone()),
-            problem: Some(format!("{} ({:.0})", failed.error.reason, failed.last_at)),
+            problem: Some(format!("{} ({:.0})", failure.error.reason, failure.last_at)),
             ..ServiceProviderInfo::default()
         });
         rows.collect()
@@ -262,11 +263,12 @@ impl FetchAttempts {
     /// Returns one line for each failure that is unlikely to resolve itself.
     pub(crate) fn problems(&self) -> Vec<String> {
         let inner = self.lock();
-        let persistent = inner.failures.iter().filter(|(_, failed)| {
-            failed.error.is_rejected
-                || elapsed(failed.first_at, failed.last_at) >= PERSISTENT_FAILURE_AFTER
+        let persistent = inner.failures.iter().filter(|(_, failure)| {
+            failure.error.is_rejected
+                || elapsed(failure.first_at, failure.last_at) >= PERSISTENT_FAILURE_AFTER
         });
-        let lines = persistent.map(|(source, failed)| format!("{source}: {}", failed.error.reason));
+        let lines =
+            persistent.map(|(source, failure)| format!("{source}: {}", failure.error.reason));
         lines.collect()
     }
 }

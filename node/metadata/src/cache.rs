@@ -364,8 +364,8 @@ mod tests {
         text
     }
 
-    fn cache_entry(text: &[u8], at_s: i64) -> (CachedMetadata, DocumentContents) {
-        let now = Timestamp::from_second(at_s).unwrap();
+    fn cache_entry(text: &[u8], fetched_at_secs: i64) -> (CachedMetadata, DocumentContents) {
+        let now = Timestamp::from_second(fetched_at_secs).unwrap();
         CachedMetadata::build(
             "feed".to_owned(),
             URL,
@@ -454,7 +454,7 @@ mod tests {
 
     #[test]
     fn evicts_least_recently_fetched() {
-        let entries = [3, 9, 5].map(|at_s| cache_entry(b"", at_s).0);
+        let entries = [3, 9, 5].map(|fetched_at_secs| cache_entry(b"", fetched_at_secs).0);
         let evicted = CachedMetadata::select_evictions(2, entries.to_vec());
         assert_eq!(evicted, [entries[0].clone()]);
         assert!(CachedMetadata::select_evictions(3, entries.to_vec()).is_empty());

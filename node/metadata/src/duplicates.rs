@@ -31,10 +31,10 @@ impl DuplicateDefinitions {
         let mut by_entity: BTreeMap<String, Vec<&RegisteredService>> = BTreeMap::new();
         for service in services.iter() {
             // Definitions in files keep the order that their author gave them.
-            if let Some(single) = ServiceIdentity::from_service(service)
+            if let Some(identity) = ServiceIdentity::from_service(service)
                 && services.source_file(service.id).is_none()
             {
-                let entity_id = single.entity_id().to_owned();
+                let entity_id = identity.entity_id().to_owned();
                 by_entity.entry(entity_id).or_default().push(service);
             }
         }

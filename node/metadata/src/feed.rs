@@ -48,7 +48,7 @@ pub fn mdq_url(template: &str, entity_id: &str) -> String {
 pub(crate) struct MetadataFeed {
     pub(crate) source: MetadataSource,
     pub(crate) signature: Option<MetadataSignature>,
-    pub(crate) max_validity_s: Option<u64>,
+    pub(crate) max_validity_secs: Option<u64>,
 }
 
 impl MetadataFeed {
@@ -58,7 +58,7 @@ impl MetadataFeed {
         let feeds = metadata.sources.iter().map(|source| Self {
             source: source.clone(),
             signature: metadata.signature.clone(),
-            max_validity_s: metadata.max_validity_secs,
+            max_validity_secs: metadata.max_validity_secs,
         });
         feeds.collect()
     }
@@ -69,7 +69,7 @@ impl MetadataFeed {
         let signer = self.signature.as_ref();
         let signer = signer.map(|signature| signature.certificate.display().to_string());
         let max_validity = self
-            .max_validity_s
+            .max_validity_secs
             .map(|max_validity| max_validity.to_string());
         [Some(self.source.to_string()), signer, max_validity]
             .map(Option::unwrap_or_default)
@@ -87,12 +87,12 @@ impl MetadataFeed {
 
     /// Local metadata without trust settings is never renewed, so it stays in use after it expires.
     pub(crate) fn ignores_expiry(&self) -> bool {
-        let has_conditions = self.signature.is_some() || self.max_validity_s.is_some();
+        let has_trust_settings = self.signature.is_some() || self.max_validity_secs.is_some();
         let is_local = matches!(
             self.source,
             MetadataSource::Path(_) | MetadataSource::Uploaded(_)
         );
-        is_local && !has_conditions
+        is_local && !has_trust_settings
     }
 
     /// Returns the entity, unless it is invalid or has expired.
@@ -239,9 +239,9 @@ impl MetadataFeed {
         let is_requested = |id: &str| self.is_mdq() && self.url_for(id).as_deref() == Some(url);
         let metadata = self.parse(text, previous, now, is_requested)?;
         // Anyone can trigger a lookup with the entity id of an IdP.
-        let is_service =
+        let is_sp =
             |entity: &Result<_, _>| !matches!(entity, Err(MetadataError::NotServiceProvider));
-        if self.is_mdq() && !metadata.entities.values().any(is_service) {
+        if self.is_mdq() && !metadata.entities.values().any(is_sp) {
             return Ok(None);
         }
         let validity = MetadataValidity {
@@ -301,7 +301,7 @@ impl MetadataFeed {
         TrustPolicy {
             now,
             certificates,
-            max_validity: self.max_validity_s.map(seconds),
+            max_validity: self.max_validity_secs.map(seconds),
             previous,
             ignore_expiry: self.ignores_expiry(),
         }

@@ -64,7 +64,7 @@ pub struct MetadataResolver(Arc<Inner>);
 struct Inner {
     feeds: ArcSwap<HashMap<MetadataFeed, Arc<FeedState>>>,
     duplicates: ArcSwap<DuplicateDefinitions>,
-    network: Option<MetadataFetcher>,
+    fetcher: Option<MetadataFetcher>,
     attempts: FetchAttempts,
     /// Limits the number of concurrent downloads.
     downloads: Semaphore,
@@ -182,18 +182,18 @@ impl Default for MetadataResolver {
 
 impl MetadataResolver {
     /// Creates a resolver. Without a fetcher, only local metadata is available.
-    pub fn new(network: Option<MetadataFetcher>) -> Self {
+    pub fn new(fetcher: Option<MetadataFetcher>) -> Self {
         let inner = Arc::new(Inner {
             feeds: ArcSwap::default(),
             duplicates: ArcSwap::default(),
-            network,
+            fetcher,
             attempts: FetchAttempts::default(),
             downloads: Semaphore::new(network::MAX_CONCURRENT_DOWNLOADS),
             query_lane: LaneState::default(),
             bulk_lane: LaneState::default(),
         });
-        if let Some(network) = &inner.network {
-            network.register_peer_query(Arc::downgrade(&inner));
+        if let Some(fetcher) = &inner.fetcher {
+            fetcher.register_peer_query(Arc::downgrade(&inner));
         }
         Self(inner)
     }
@@ -208,7 +208,7 @@ impl MetadataResolver {
 
     /// Returns the cluster's document store, if there is one.
     pub fn documents(&self) -> Option<&Documents> {
-        Some(&self.0.network.as_ref()?.documents)
+        Some(&self.0.fetcher.as_ref()?.documents)
     }
 
     fn documents_version(&self) -> Option<u128> {

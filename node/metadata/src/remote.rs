@@ -31,7 +31,7 @@ pub(crate) fn reload(
     };
     if state.is_mdq {
         // An expired entry is fetched again at the SP's next login.
-        entries.retain(|copy| !copy.is_expired(now));
+        entries.retain(|entry| !entry.is_expired(now));
         state.problem = feed.load_signers().err().map(|error| error.to_string());
     }
     // An empty cache is normal for MDQ, which fetches on demand.

@@ -41,19 +41,19 @@ pub(crate) fn now() -> Timestamp {
 
 /// Builds a service definition for the entity ids that match a pattern.
 pub(crate) fn definition(id: i64, pattern: &str, location: &str, extra: Value) -> Value {
-    let mut text = json!({
+    let mut document = json!({
         "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService",
         "id": id, "name": format!("s{id}"), "evaluationOrder": id, "serviceId": pattern, "metadataLocation": location,
     });
     let extra = extra.as_object().cloned().unwrap_or_default();
-    text.as_object_mut().unwrap().extend(extra);
-    text
+    document.as_object_mut().unwrap().extend(extra);
+    document
 }
 
 pub(crate) fn snapshot(definitions: &[Value]) -> RegistrySnapshot {
-    let parse = |text: &Value| {
+    let parse = |document: &Value| {
         let mut report = DefinitionReport::default();
-        RegisteredService::parse(&text.to_string(), &mut report)
+        RegisteredService::parse(&document.to_string(), &mut report)
             .unwrap_or_else(|| panic!("{report:?}"))
     };
     RegistrySnapshot::new(definitions.iter().map(parse).collect())
@@ -264,10 +264,10 @@ fn invalid_federation_sp_is_a_problem_only_with_own_definition() {
         expired.len() == 1 && expired[0].contains("all.xml: the metadata has expired"),
         "{expired:?}"
     );
-    let mut own = define(WIKI);
-    own["id"] = 2.into();
-    own["name"] = "own".into();
-    services.replace(snapshot(&[define(".+"), own]));
+    let mut dedicated = define(WIKI);
+    dedicated["id"] = 2.into();
+    dedicated["name"] = "own".into();
+    services.replace(snapshot(&[define(".+"), dedicated]));
     resolver.refresh(&services, now());
     let problems = resolver.problems(now());
     assert!(
@@ -508,7 +508,7 @@ fn check_metadata_agrees_with_report() {
     };
     assert!(check(None).contains("No such file"));
     let acs = "https://wiki.example.org/acs";
-    for (id, days, part) in [
+    for (id, days, expected) in [
         (WIKI, -1, ""),
         (
             "https://other.example.org",
@@ -523,7 +523,7 @@ fn check_metadata_agrees_with_report() {
         let report = resolver.report(now());
         let reported = report[0].problem.as_deref().unwrap_or_default();
         assert_eq!(reported, problem, "the report shows the same problem");
-        assert!(problem.contains(part), "{part}: {problem}");
-        assert_eq!(part.is_empty(), problem.is_empty(), "{problem}");
+        assert!(problem.contains(expected), "{expected}: {problem}");
+        assert_eq!(expected.is_empty(), problem.is_empty(), "{problem}");
     }
 }

@@ -25,7 +25,7 @@ use castor_sso::sign_in::login::{
     ConsentResponse, login_with_cookie, refuse_login, resolve_login_request,
 };
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext};
-use castor_sso::sign_in::target::{LoginRefusal, check_open};
+use castor_sso::sign_in::target::{LoginRefusal, check_service_access};
 use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form};
 use castor_web::language::LocaleTag;
@@ -63,9 +63,9 @@ pub(crate) fn apply_ui_locales<'a>(
     context: &RequestContext<'_>,
     ui_locales: impl Iterator<Item = &'a str>,
 ) -> ClientInfo {
-    let theme = context.sso.web.renderer();
+    let renderer = context.sso.web.renderer();
     let is_available = |requested: &LocaleTag| {
-        let mut languages = theme.messages.languages();
+        let mut languages = renderer.messages.languages();
         languages.any(|tag| tag.language() == requested.language())
     };
     let mut requested = ui_locales.filter_map(LocaleTag::parse);
@@ -90,7 +90,7 @@ impl OidcServer {
             Err(refusal) => return refuse_login(context, &refusal),
         };
         context.use_service_theme(&service);
-        if let Err(refusal) = check_open(context, &callback.redirect_uri, &service) {
+        if let Err(refusal) = check_service_access(context, &callback.redirect_uri, &service) {
             return refuse_login(context, &refusal);
         }
         if !context.sso.accepts_logins() {
@@ -116,10 +116,10 @@ impl OidcServer {
                     error => error.to_string(),
                 };
                 tracing::warn!(client = id, "a login was refused: {message}");
-                let cause = RefusalDetails::new(RefusalReason::MalformedRequest, Some(id))
+                let details = RefusalDetails::new(RefusalReason::MalformedRequest, Some(id))
                     .with_detail(&message);
                 let action = AuditAction::ServiceAccessEnforcementTriggered;
-                context.audit_refusal(action, None, format!("{id}: {message}"), cause);
+                context.audit_refusal(action, None, format!("{id}: {message}"), details);
                 send_response(context, &callback, &service.name, Err(error))
             }
         }

@@ -240,7 +240,7 @@ fn common_claims(
     sealed: &str,
     token: &CommonTokenFields<'_>,
 ) -> Claims {
-    let date = |time| clock::timestamp(context.sso.replica.date(time));
+    let to_timestamp = |time| clock::timestamp(context.sso.replica.to_wall_time(time));
     let issuer = client
         .settings()
         .issuer
@@ -254,8 +254,8 @@ fn common_claims(
         client_id: client.id(),
         audiences: &audiences,
         scopes: token.scopes,
-        issued_at: token.issued_at.map(date),
-        expires_at: date(token.expires_at),
+        issued_at: token.issued_at.map(to_timestamp),
+        expires_at: to_timestamp(token.expires_at),
         jti: &at_hash(sealed),
     };
     claims.claims()

@@ -33,7 +33,10 @@ pub(crate) fn auth_time(
     authorized: &Authorized<'_>,
 ) -> Option<Timestamp> {
     Some(clock::timestamp(
-        context.sso.replica.date(authorized.authenticated_at()?),
+        context
+            .sso
+            .replica
+            .to_wall_time(authorized.authenticated_at()?),
     ))
 }
 

@@ -116,13 +116,13 @@ pub(crate) fn find_client(
         "{} sent the redirect URI {}, which does not match its definition",
         callback.client_id, callback.redirect_uri
     );
-    let cause = RefusalDetails::new(RefusalReason::NotRegistered, Some(&callback.redirect_uri))
+    let details = RefusalDetails::new(RefusalReason::NotRegistered, Some(&callback.redirect_uri))
         .with_detail(&message);
     context.audit_refusal(
         AuditAction::ServiceAccessEnforcementTriggered,
         None,
         message,
-        cause,
+        details,
     );
     Err(LoginRefusal::ServiceNotAllowed)
 }
@@ -144,8 +144,8 @@ pub(crate) async fn authenticate_client(
             "{}: no definition has this client id",
             id.unwrap_or_default()
         );
-        let cause = RefusalDetails::new(RefusalReason::NotRegistered, id);
-        context.audit_refusal(AuditAction::TokensNotCreated, None, message, cause);
+        let details = RefusalDetails::new(RefusalReason::NotRegistered, id);
+        context.audit_refusal(AuditAction::TokensNotCreated, None, message, details);
         return Err(OAuthTokenError::InvalidClient);
     };
     let settings = service.oidc.clone().ok_or(OAuthTokenError::InvalidClient)?;
@@ -178,12 +178,12 @@ pub(crate) fn audit_refusal(
     reason: RefusalReason,
     message: &str,
 ) {
-    let cause = RefusalDetails::new(reason, Some(client)).with_detail(message);
+    let details = RefusalDetails::new(reason, Some(client)).with_detail(message);
     context.audit_refusal(
         AuditAction::TokensNotCreated,
         None,
         format!("{client}: {message}"),
-        cause,
+        details,
     );
 }
 
@@ -202,7 +202,7 @@ async fn verify_credentials(
                 > 0;
             let attempt = context.sso.throttle.record_client_secret(
                 &settings.client_id,
-                context.client.client.address,
+                context.client.remote.address,
                 is_valid,
             );
             attempt
@@ -224,7 +224,7 @@ async fn verify_credentials(
     let audiences: Vec<&str> = std::iter::once(issuer.identifier.as_str())
         .chain(token_urls.iter().map(String::as_str))
         .collect();
-    let now = clock::timestamp(context.sso.replica.date_now());
+    let now = clock::timestamp(context.sso.replica.wall_now());
     let verified = assertion.verify(&settings.client_id, keys, &audiences, now);
     let verified = verified.map_err(|_| ClientCredentialError::InvalidAssertion)?;
     // The replay window must be the same each time the assertion is presented. After it, the
@@ -236,9 +236,9 @@ async fn verify_credentials(
         return Err(ClientCredentialError::StaleAssertion);
     }
     let replay_key = format!("{} {}", settings.client_id, verified.jti);
-    let tickets = &context.sso.replica;
+    let replica = &context.sso.replica;
     let attempt = &context.client.request_id;
-    match tickets
+    match replica
         .use_value_once(
             replay_key.as_bytes(),
             (valid_from, valid_until),

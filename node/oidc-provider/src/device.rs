@@ -107,9 +107,9 @@ fn render_page(
     context: &RequestContext<'_>,
     status: StatusCode,
     page: DevicePage,
-    policy: &CspOptions,
+    csp: &CspOptions,
 ) -> Response {
-    context.page(status, &Page::Device(Box::new(page)), policy)
+    context.page(status, &Page::Device(Box::new(page)), csp)
 }
 
 fn render_code_form(
@@ -120,11 +120,11 @@ fn render_code_form(
     let status = failure.map_or(StatusCode::OK, UserCodeFailure::status);
     let page = DevicePage::Code { input, failure };
     // The login page may redirect to an IdP.
-    let policy = CspOptions {
+    let csp = CspOptions {
         any_form_action: true,
         ..CspOptions::default()
     };
-    render_page(context, status, page, &policy)
+    render_page(context, status, page, &csp)
 }
 
 /// Looks up the request for a user code, and redirects to the login page.
@@ -138,7 +138,7 @@ async fn handle_user_code(context: &RequestContext<'_>, form: &Form) -> Response
             .unwrap_or_default();
         render_code_form(context, input, Some(failure))
     };
-    let (throttle, address) = (&context.sso.throttle, context.client.client.address);
+    let (throttle, address) = (&context.sso.throttle, context.client.remote.address);
     // Check the rate limit first, so that guessing does not cause lookups on other nodes.
     if let Err(throttled) = throttle.record_user_code(address, true).await {
         return retry(UserCodeFailure::Throttled(throttled.seconds));
@@ -195,8 +195,8 @@ async fn handle_consent(context: &RequestContext<'_>, form: &Form, execution: &s
         context.use_service_theme(&service);
     }
     let remaining = Duration::from_millis(request.expires_at.millis_since(now));
-    let tickets = &context.sso.replica;
-    match tickets
+    let replica = &context.sso.replica;
+    match replica
         .decide_device_request(
             &ticket,
             &consent.ticket,
@@ -329,7 +329,7 @@ impl ServiceResponder for DeviceLogin {
             return context.error(ErrorPageKind::Internal);
         };
         let service = service_info(user.service());
-        let policy = CspOptions {
+        let csp = CspOptions {
             image: service.logo.clone(),
             ..CspOptions::default()
         };
@@ -344,7 +344,7 @@ impl ServiceResponder for DeviceLogin {
                 .map(|disclosure| disclosure.attributes)
                 .unwrap_or_default(),
         }));
-        let mut response = render_page(context, StatusCode::OK, page, &policy);
+        let mut response = render_page(context, StatusCode::OK, page, &csp);
         set_cookie(&mut response, cookie.flatten());
         response
     }

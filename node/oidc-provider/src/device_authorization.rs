@@ -113,7 +113,7 @@ impl OidcServer {
         if matches!(settings.auth_method, ClientAuthMethod::Public) {
             let admission = sso
                 .throttle
-                .check_device_request(context.client.client.address);
+                .check_device_request(context.client.remote.address);
             admission.map_err(|throttled| OAuthTokenError::Throttled(throttled.seconds))?;
         }
         let scopes = form.single("scope").ok().flatten().unwrap_or_default();
@@ -189,7 +189,7 @@ impl OidcServer {
         if code.expires_at <= now {
             return Err(OAuthTokenError::ExpiredToken);
         }
-        if self.polls.is_too_soon(&ticket, now) {
+        if self.poll_limiter.is_too_soon(&ticket, now) {
             return Err(OAuthTokenError::SlowDown);
         }
         match context.sso.replica.find_device_decision(&ticket).await {
@@ -244,9 +244,9 @@ async fn store_request(
         serde_json::to_string(request).map_err(|_| OAuthTokenError::TemporarilyUnavailable)?;
     for _ in 0..MAX_USER_CODE_ATTEMPTS {
         let code = UserCode::new(u128::from_le_bytes(context.sso.rng.bytes()));
-        let tickets = &context.sso.replica;
+        let replica = &context.sso.replica;
         let stored =
-            tickets.store_device_request(code.as_str(), &request.client, json.clone(), lifetime);
+            replica.store_device_request(code.as_str(), &request.client, json.clone(), lifetime);
         match stored.await {
             Ok(Some(ticket)) => return Ok((code, ticket)),
             Ok(None) => {}

@@ -62,7 +62,7 @@ use keys::TokenSigningKeys;
 #[derive(Clone, Debug, Default)]
 pub struct OidcServer {
     keys: Arc<TokenSigningKeys>,
-    polls: Arc<PollLimiter>,
+    poll_limiter: Arc<PollLimiter>,
 }
 
 impl OidcServer {

@@ -221,7 +221,7 @@ impl LogoutMessageBuilder for OidcServer {
         let issuer = OidcIssuer::from_config(config)
             .ok_or_else(|| unavailable("http.public_url is not set"))?;
         let issuer = settings.issuer.as_deref().unwrap_or(&issuer.identifier);
-        let session = original_session(visit.usage, visit.session);
+        let session = original_session(visit.service_use, visit.session);
         let session = derive_sid(&session, &settings.client_id);
         if service.logout_type == LogoutType::FrontChannel {
             if !headers::is_fetchable(url) {
@@ -257,7 +257,7 @@ impl LogoutMessageBuilder for OidcServer {
             url: url.clone(),
             channel: LogoutChannel::Back {
                 // The URL comes from the service definition, so it may point to a private network.
-                reach: NetworkScope::AllowPrivate,
+                scope: NetworkScope::AllowPrivate,
                 body: PostBody {
                     media_type: "application/x-www-form-urlencoded",
                     content: format!("logout_token={}", form::encode(&token)).into(),

@@ -229,12 +229,12 @@ impl CodeResponder {
 
     fn audit_missing_subject(&self, context: &RequestContext<'_>, user: UserView<'_>) {
         if release_claims(context, user, &self.pending.request.scopes, &[]).is_none() {
-            let cause = "sub needs the account's id, which the directory did not return: let bind_dn read person_id, or set subjectType to public";
+            let message = "sub needs the account's id, which the directory did not return: let bind_dn read person_id, or set subjectType to public";
             audit_refusal(
                 context,
                 &self.pending.callback.client_id,
                 RefusalReason::NoUserName,
-                cause,
+                message,
             );
         }
     }

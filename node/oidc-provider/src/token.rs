@@ -128,7 +128,7 @@ pub(crate) fn select_audiences(
     granted: &[String],
     requested: &[String],
 ) -> Result<Vec<String>, OAuthTokenError> {
-    let cause =
+    let message =
         "it requests a resource that is not in its audience, or was not in the original request";
     client
         .settings()
@@ -138,7 +138,7 @@ pub(crate) fn select_audiences(
                 context,
                 client.id(),
                 RefusalReason::WrongTokenRequest,
-                cause,
+                message,
             );
             OAuthTokenError::InvalidTarget
         })
@@ -209,8 +209,8 @@ impl OidcServer {
         verifier: Option<&str>,
         resources: &[String],
     ) -> Result<IssuedTokens, OAuthTokenError> {
-        let reject = |reason, cause: &str| {
-            audit_refusal(context, client.id(), reason, cause);
+        let reject = |reason, message: &str| {
+            audit_refusal(context, client.id(), reason, message);
             OAuthTokenError::InvalidGrant
         };
         let code = unseal::<AuthorizationCode>(context, sealed_code).ok_or_else(|| {
@@ -226,9 +226,9 @@ impl OidcServer {
             ));
         }
         if redirect_uri != Some(&*code.redirect_uri) {
-            let cause =
+            let message =
                 "redirect_uri is missing, or differs from the one in the authorization request";
-            return Err(reject(RefusalReason::WrongTokenRequest, cause));
+            return Err(reject(RefusalReason::WrongTokenRequest, message));
         }
         check_verifier(code.challenge.as_deref(), verifier).inspect_err(|error| {
             audit_refusal(
@@ -279,8 +279,8 @@ impl OidcServer {
         requested: &[String],
         resources: &[String],
     ) -> Result<IssuedTokens, OAuthTokenError> {
-        let reject = |cause: &str, error| {
-            audit_refusal(context, client.id(), RefusalReason::WrongGrant, cause);
+        let reject = |message: &str, error| {
+            audit_refusal(context, client.id(), RefusalReason::WrongGrant, message);
             error
         };
         let token = unseal::<RefreshToken>(context, sealed_token).ok_or_else(|| {
@@ -412,7 +412,7 @@ impl OidcServer {
         };
         let issuer = OidcIssuer::from_config(&context.sso.config.load())
             .ok_or(OAuthTokenError::TemporarilyUnavailable)?;
-        let issued_at = clock::timestamp(context.sso.replica.date_now());
+        let issued_at = clock::timestamp(context.sso.replica.wall_now());
         let custom_expiry = settings
             .token_lifetimes
             .id
@@ -429,8 +429,9 @@ impl OidcServer {
                 &settings.audiences
             },
             issued_at,
-            expires_at: custom_expiry
-                .unwrap_or_else(|| clock::timestamp(context.sso.replica.date(access_expiry))),
+            expires_at: custom_expiry.unwrap_or_else(|| {
+                clock::timestamp(context.sso.replica.to_wall_time(access_expiry))
+            }),
             auth_time: auth_time(context, authorized),
             nonce: content.nonce,
             acr: Some(acr_or_default(content.acr, user)),

@@ -261,8 +261,8 @@ impl TokenValidator<'_> {
 /// claim already has that name.
 #[must_use]
 pub fn flatten_claims(claims: &Map<String, Value>) -> Vec<(String, Vec<String>)> {
-    let to_string = |value: &Value| match value {
-        Value::String(to_string) => Some(to_string.clone()),
+    let scalar_text = |value: &Value| match value {
+        Value::String(scalar_text) => Some(scalar_text.clone()),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         _ => None,
     };
@@ -279,8 +279,8 @@ pub fn flatten_claims(claims: &Map<String, Value>) -> Vec<(String, Vec<String>)>
                         next_level.push((format!("{name}."), members));
                         continue;
                     }
-                    Value::Array(values) => values.iter().filter_map(to_string).collect(),
-                    value => to_string(value).into_iter().collect(),
+                    Value::Array(values) => values.iter().filter_map(scalar_text).collect(),
+                    value => scalar_text(value).into_iter().collect(),
                 };
                 if !values.is_empty() && names.insert(name.clone()) {
                     attributes.push((name, values));
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn id_token_must_match_client_nonce_and_time() {
-        let claim = |name| Some(jws::JwsError::InvalidClaim(name).into());
+        let invalid_claim = |name| Some(jws::JwsError::InvalidClaim(name).into());
         for (overrides, error) in [
             (json!({}), None),
             (json!({ "aud": ["castor", "b"], "azp": "castor" }), None),
@@ -385,8 +385,8 @@ mod tests {
                 json!({ "nonce": null }),
                 Some(TokenValidationError::WrongNonce),
             ),
-            (json!({ "exp": null }), claim("exp")),
-            (json!({ "sub": "" }), claim("sub")),
+            (json!({ "exp": null }), invalid_claim("exp")),
+            (json!({ "sub": "" }), invalid_claim("sub")),
         ] {
             let result = validate((ISSUER, &[]), JwtKind::IdToken, overrides.clone());
             assert_eq!(result.err(), error, "{overrides}");

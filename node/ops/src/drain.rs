@@ -18,7 +18,7 @@ use castor_config::LiveConfig;
 /// Drains and resumes the node. All clones share one state.
 #[derive(Clone, Debug)]
 pub struct DrainController {
-    handle: ReplicationHandle,
+    replication: ReplicationHandle,
     config: Option<LiveConfig>,
     draining: Arc<watch::Sender<bool>>,
     /// Once this is set, the node cannot resume.
@@ -28,9 +28,9 @@ pub struct DrainController {
 impl DrainController {
     /// `http.drain_delay` in `config` is the time from the first failing health check to the first
     /// refused login. Without `config` there is no delay.
-    pub fn new(handle: ReplicationHandle, config: Option<LiveConfig>) -> Self {
+    pub fn new(replication: ReplicationHandle, config: Option<LiveConfig>) -> Self {
         Self {
-            handle,
+            replication,
             config,
             draining: Arc::new(watch::Sender::new(false)),
             is_shutting_down: Arc::default(),
@@ -39,7 +39,7 @@ impl DrainController {
 
     /// Returns the readiness that proxies should see.
     pub fn readiness(&self) -> Readiness {
-        match self.handle.readiness() {
+        match self.replication.readiness() {
             Readiness::Ready if *self.draining.borrow() => Readiness::Draining,
             other => other,
         }
@@ -65,7 +65,7 @@ impl DrainController {
                 return Ok(());
             }
         }
-        self.handle.drain().await
+        self.replication.drain().await
     }
 
     /// Drains irreversibly, because the process is exiting.
@@ -88,14 +88,14 @@ impl DrainController {
             return Err(ReplicationError::Stopped);
         }
         self.draining.send_replace(false);
-        self.handle.resume().await
+        self.replication.resume().await
     }
 
     /// Returns whether this node is serving and a peer could take over. Otherwise the delay is
     /// pointless.
     async fn can_fail_over(&self) -> bool {
-        self.handle.readiness() == Readiness::Ready
-            && self.handle.status().await.is_ok_and(|status| {
+        self.replication.readiness() == Readiness::Ready
+            && self.replication.status().await.is_ok_and(|status| {
                 let mut peers = status.peers.iter();
                 peers.any(|peer| {
                     peer.link && member_state_label(peer.phase, peer.present) == "ready"

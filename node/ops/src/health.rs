@@ -28,7 +28,7 @@ use castor_server::Peer;
 /// The state that the health endpoints read.
 #[derive(Clone, Debug)]
 pub struct Health {
-    handle: ReplicationHandle,
+    replication: ReplicationHandle,
     drain: DrainController,
     degraded: Option<DegradedState>,
     /// When a load balancer last checked whether to prefer this node, in ticket time.
@@ -40,10 +40,10 @@ const MAX_CHECK_INTERVAL_MS: u64 = 60_000;
 
 impl Health {
     /// Reports on the replica behind `handle`, which drains without a delay.
-    pub fn new(handle: ReplicationHandle) -> Self {
+    pub fn new(replication: ReplicationHandle) -> Self {
         Self {
-            drain: DrainController::new(handle.clone(), None),
-            handle,
+            drain: DrainController::new(replication.clone(), None),
+            replication,
             degraded: None,
             primary_checked_at: Arc::default(),
         }
@@ -52,7 +52,7 @@ impl Health {
     /// Keeps accepting logins for `http.drain_delay` after a drain has begun.
     #[must_use]
     pub fn with_drain_delay(mut self, config: LiveConfig) -> Self {
-        self.drain = DrainController::new(self.handle.clone(), Some(config));
+        self.drain = DrainController::new(self.replication.clone(), Some(config));
         self
     }
 
@@ -71,12 +71,12 @@ impl Health {
     /// Returns whether the reverse proxy should prefer this node: it is ready and reaches the
     /// majority.
     pub fn is_primary(&self) -> bool {
-        self.readiness() == Readiness::Ready && self.handle.reachability().primary
+        self.readiness() == Readiness::Ready && self.replication.reachability().primary
     }
 
-    fn check_primary(&self) -> Response {
+    fn handle_primary_probe(&self) -> Response {
         self.primary_checked_at
-            .store(self.handle.now().as_millis(), Relaxed);
+            .store(self.replication.now().as_millis(), Relaxed);
         if self.is_primary() {
             text_response(StatusCode::OK, "UP")
         } else {
@@ -85,9 +85,9 @@ impl Health {
     }
 
     /// Returns whether a load balancer has recently checked [`Health::is_primary`].
-    pub fn is_primary_checked(&self) -> bool {
+    pub fn was_primary_probed_recently(&self) -> bool {
         let checked_at = TicketTime::from_millis(self.primary_checked_at.load(Relaxed));
-        self.handle.now() < checked_at + MAX_CHECK_INTERVAL_MS
+        self.replication.now() < checked_at + MAX_CHECK_INTERVAL_MS
     }
 
     /// Returns the controller that drains and resumes the node.
@@ -99,7 +99,7 @@ impl Health {
     pub async fn status(&self) -> NodeStatus {
         NodeStatus {
             degraded: self.degraded.as_ref().map(DegradedState::lines),
-            ..replica::status(&self.handle, self.readiness()).await
+            ..replica::status(&self.replication, self.readiness()).await
         }
     }
 
@@ -107,13 +107,13 @@ impl Health {
     pub fn has_started(&self) -> bool {
         // A node in service has bootstrapped, even if it has not reported that yet.
         matches!(self.readiness(), Readiness::Ready | Readiness::Draining)
-            || self.handle.progress().borrow().bootstrapped
+            || self.replication.progress().borrow().bootstrapped
     }
 
     /// Returns whether the node has begun to serve requests. This follows `has_started` once the
     /// documents have arrived too.
     pub fn has_served(&self) -> bool {
-        self.has_started() && !self.handle.is_readiness_blocked()
+        self.has_started() && !self.replication.is_readiness_blocked()
     }
 
     /// Returns the probes for proxies on the CAS listener, below `prefix`. They respond with a
@@ -128,7 +128,8 @@ impl Health {
                 }
             }
         });
-        let primary = get(|State(health): State<Self>| async move { health.check_primary() });
+        let primary =
+            get(|State(health): State<Self>| async move { health.handle_primary_probe() });
         Router::new()
             .route(&format!("{prefix}/actuator/health/primary"), primary)
             .route(
@@ -222,7 +223,7 @@ async fn ready(State(ops): State<OpsState>) -> Response {
 }
 
 async fn primary(State(ops): State<OpsState>) -> Response {
-    ops.health.check_primary()
+    ops.health.handle_primary_probe()
 }
 
 async fn started(State(ops): State<OpsState>) -> Response {
@@ -242,7 +243,7 @@ pub async fn render_metrics(health: &Health, metrics: &Metrics) -> Response {
     metrics
         .ready
         .set(i64::from(health.readiness() == Readiness::Ready));
-    if let Err(error) = health.handle.refresh_metrics().await {
+    if let Err(error) = health.replication.refresh_metrics().await {
         // The scrape shows the previous values. The counter of refused requests shows the cause.
         // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");

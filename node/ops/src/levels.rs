@@ -360,11 +360,11 @@ mod tests {
 
     #[test]
     fn only_module_paths_are_targets() {
-        for good in ["castor_node", "castor_sso::cas::login", "_x"] {
-            assert!(is_target(good), "{good}");
+        for valid in ["castor_node", "castor_sso::cas::login", "_x"] {
+            assert!(is_target(valid), "{valid}");
         }
         let long = "x".repeat(200);
-        for bad in [
+        for invalid in [
             "",
             "a::",
             "org.apereo.cas",
@@ -374,7 +374,7 @@ mod tests {
             "ä",
             &long,
         ] {
-            assert!(!is_target(bad), "{bad}");
+            assert!(!is_target(invalid), "{invalid}");
         }
     }
 }

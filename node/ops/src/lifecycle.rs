@@ -159,8 +159,8 @@ pub fn notify_stopping() {
 }
 
 /// Asks the service manager for more time to stop.
-pub fn extend_stop_timeout(time: Duration) {
-    let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+pub fn extend_stop_timeout(extension: Duration) {
+    let micros = u32::try_from(extension.as_micros()).unwrap_or(u32::MAX);
     notify_systemd(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
@@ -209,8 +209,8 @@ mod tests {
             std::fs::write(&file, "2").unwrap();
             started_rx.recv().await;
         };
-        let shares = watch::Sender::new(());
-        let mut triggers = ReloadTriggers::watch(&reloader, shares.subscribe());
+        let settings_tx = watch::Sender::new(());
+        let mut triggers = ReloadTriggers::watch(&reloader, settings_tx.subscribe());
         let run = run_until_stop(&mut signals, Arc::new(reloader), &mut triggers, || {}, stop);
         let reason = tokio::time::timeout(Duration::from_secs(20), run).await;
         drop(release);

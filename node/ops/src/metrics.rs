@@ -27,7 +27,7 @@ pub fn revision() -> &'static str {
 static BUILD: OnceLock<&str> = OnceLock::new();
 
 /// Records that the binary was built with profile-guided optimization.
-pub fn mark_profiled_build() {
+pub fn mark_pgo_build() {
     let _ = BUILD.set("profiled");
 }
 

@@ -233,9 +233,9 @@ impl WatchedPaths {
     fn resolve_paths(&self) -> BTreeSet<PathBuf> {
         let dynamic = self.dynamic.iter().flat_map(|dynamic| dynamic());
         let mut paths: BTreeSet<PathBuf> = self.fixed.iter().cloned().chain(dynamic).collect();
-        let real = paths.iter().filter_map(|path| path.canonicalize().ok());
-        let real: Vec<PathBuf> = real.collect();
-        paths.extend(real);
+        let canonical = paths.iter().filter_map(|path| path.canonicalize().ok());
+        let canonical: Vec<PathBuf> = canonical.collect();
+        paths.extend(canonical);
         paths
     }
 

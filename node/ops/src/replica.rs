@@ -53,7 +53,7 @@ fn build_status(
         .map(|peer| member_status(handle, peer))
         .collect();
     let mut peers = members.iter();
-    let are_ready = peers.all(|peer| peer.state == "ready" && peer.link == Some(true));
+    let all_peers_ready = peers.all(|peer| peer.state == "ready" && peer.link == Some(true));
     let (bootstrap, reachability) = (&status.bootstrap, &status.reachability);
     let (seeds, tokens) = (unreachable_seeds(handle), find_differing_tokens(handle));
     NodeStatus {
@@ -66,7 +66,7 @@ fn build_status(
         wire: Some(status.wire.number()),
         state: readiness_label(readiness).to_owned(),
         healthy: readiness == Readiness::Ready
-            && are_ready
+            && all_peers_ready
             && seeds.is_empty()
             && tokens.is_empty(),
         tokens,
@@ -81,7 +81,7 @@ fn build_status(
         fenced: Some(status.fenced),
         upgrade: Some(status.upgrade.as_str().to_owned()),
         votes_on_codes_in_seconds: Some(status.voting_delay_ms.map(|ms| ms.div_ceil(1000))),
-        advice: Some(handle.advice().map(Into::into)),
+        advice: Some(handle.receive_buffer_advice().map(Into::into)),
         clock_ok: Some(status.clock_ok),
         clock_offset_seconds: Some(status.clock_offset_ms as f64 / 1000.0),
         tickets: Some(tickets.collect()),
@@ -148,10 +148,14 @@ fn member_status(handle: &ReplicationHandle, peer: &PeerStatus) -> MemberStatus 
     }
 }
 
-fn stream_position(handle: &ReplicationHandle, sequence: u64, at: TicketTime) -> StreamPosition {
+fn stream_position(
+    handle: &ReplicationHandle,
+    sequence: u64,
+    reached_at: TicketTime,
+) -> StreamPosition {
     StreamPosition {
         sequence,
-        at_ms: (at > TicketTime::ZERO).then(|| handle.to_wall_time(at).as_millis()),
+        at_ms: (reached_at > TicketTime::ZERO).then(|| handle.to_wall_time(reached_at).as_millis()),
     }
 }
 

@@ -17,7 +17,7 @@ pub fn describe(status: &VoterStatus) -> VoterListStatus {
         blocked: status
             .blocked
             .as_ref()
-            .map(|blocked| describe_block(blocked, status.list.is_some())),
+            .map(|blocked| describe_blocked_change(blocked, status.list.is_some())),
     }
 }
 
@@ -25,7 +25,7 @@ fn to_strings(names: &[NodeName]) -> Vec<String> {
     names.iter().map(ToString::to_string).collect()
 }
 
-fn describe_block(blocked: &VoterChangeBlocked, has_list: bool) -> BlockedChange {
+fn describe_blocked_change(blocked: &VoterChangeBlocked, has_list: bool) -> BlockedChange {
     const RECOVERY_ADVICE: &str = "Start or reconnect the missing nodes. If they are permanently off, run `castor voters recover`.";
     let (reason, detail, remedy) = match blocked {
         VoterChangeBlocked::TargetsDiffer(targets) => {

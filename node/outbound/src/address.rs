@@ -48,7 +48,7 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        let unknown = || CallError::Dns(host.to_owned());
+        let dns_error = || CallError::Dns(host.to_owned());
         let lookup = async {
             let permit = Arc::clone(&self.permits).acquire_owned().await;
             let permit = permit.map_err(|_| CallError::Busy)?;
@@ -62,11 +62,11 @@ impl Resolver {
             });
             match resolved.await {
                 Ok(Ok(resolved)) if !resolved.is_empty() => Ok(resolved),
-                _ => Err(unknown()),
+                _ => Err(dns_error()),
             }
         };
         let resolved = tokio::time::timeout(timeout, lookup).await;
-        resolved.unwrap_or_else(|_| Err(unknown()))
+        resolved.unwrap_or_else(|_| Err(dns_error()))
     }
 }
 
@@ -75,9 +75,9 @@ pub(super) fn filter_allowed(
     target: &CallTarget,
     resolved: Vec<SocketAddr>,
     scope: NetworkScope,
-    private: &[Cidr],
+    allowed_networks: &[Cidr],
 ) -> Result<Vec<SocketAddr>, CallError> {
-    let is_allowed = |address: &SocketAddr| may_call(address.ip(), scope, private);
+    let is_allowed = |address: &SocketAddr| may_call(address.ip(), scope, allowed_networks);
     let allowed: Vec<_> = resolved
         .into_iter()
         .filter(is_allowed)
@@ -89,12 +89,14 @@ pub(super) fn filter_allowed(
     Ok(allowed)
 }
 
-pub(super) fn may_call(ip: IpAddr, scope: NetworkScope, private: &[Cidr]) -> bool {
+pub(super) fn may_call(ip: IpAddr, scope: NetworkScope, allowed_networks: &[Cidr]) -> bool {
     match classify_address(ip) {
         AddressClass::Public => true,
         AddressClass::Private => {
             scope == NetworkScope::AllowPrivate
-                || private.iter().any(|net| net.contains(canonical(ip)))
+                || allowed_networks
+                    .iter()
+                    .any(|net| net.contains(canonical(ip)))
         }
         AddressClass::Unroutable => false,
     }
@@ -224,7 +226,7 @@ mod tests {
     #[test]
     fn classifies_addresses() {
         use AddressClass::{Private, Public, Unroutable};
-        for (text, network) in [
+        for (text, expected) in [
             ("8.8.8.8", Public),
             ("172.15.0.1", Public),
             ("172.16.0.1", Private),
@@ -260,7 +262,7 @@ mod tests {
             ("2001:db8::1", Private),
             ("4000::1", Unroutable),
         ] {
-            assert_eq!(classify_address(text.parse().unwrap()), network, "{text}");
+            assert_eq!(classify_address(text.parse().unwrap()), expected, "{text}");
         }
     }
 

@@ -24,8 +24,8 @@ fn outbound_with(
     configure: impl FnOnce(&mut Config),
 ) -> (OutboundClient, Registry) {
     let mut config = Config::defaults().unwrap();
-    config.outbound.timeout = period("2s");
-    config.outbound.connect_timeout = period("1s");
+    config.outbound.timeout = parse_duration("2s");
+    config.outbound.connect_timeout = parse_duration("1s");
     configure(&mut config);
     let registry = Registry::new();
     let metrics = OutboundMetrics::register(&registry).unwrap();
@@ -40,7 +40,7 @@ fn outbound() -> OutboundClient {
     outbound_with(None, |_| {}).0
 }
 
-fn period(text: &str) -> castor_config::ConfigDuration {
+fn parse_duration(text: &str) -> castor_config::ConfigDuration {
     let text = toml::Value::String(text.to_owned());
     castor_config::ConfigDuration::from_toml(&text, Path::new("")).unwrap()
 }
@@ -395,7 +395,7 @@ async fn download_may_exceed_timeout_while_it_progresses() {
     })
     .await;
     let (outbound, _) = outbound_with(None, |config| {
-        config.outbound.timeout = period("500ms");
+        config.outbound.timeout = parse_duration("500ms");
     });
     let [all, part] = ["all", "part"].map(|path| request_to(&format!("http://{slow}/{path}")));
     let timeout = CallError::Timeout("127.0.0.1".into());
@@ -415,8 +415,8 @@ async fn download_may_exceed_timeout_while_it_progresses() {
         download(&all, 1, 300),
     );
     assert_eq!(&*slow.unwrap().body, b"xxxxxxxx");
-    for ended in [stalled, trickling, endless] {
-        assert_eq!(ended.unwrap_err(), timeout);
+    for result in [stalled, trickling, endless] {
+        assert_eq!(result.unwrap_err(), timeout);
     }
 }
 
@@ -429,7 +429,7 @@ async fn unreachable_servers_give_distinct_errors() {
     })
     .await;
     let (outbound, registry) = outbound_with(None, |config| {
-        config.outbound.timeout = period("500ms");
+        config.outbound.timeout = parse_duration("500ms");
     });
     let start = clock::timer_now();
     let error = outbound

@@ -63,7 +63,7 @@ pub struct NodeInputs {
     /// The directories.
     pub directories: Vec<Arc<LdapAuthenticator>>,
     /// The sources of attributes.
-    pub sources: Vec<Arc<AttributeResolver>>,
+    pub attribute_sources: Vec<Arc<AttributeResolver>>,
     /// The external IdPs.
     pub upstreams: Vec<Arc<UpstreamProvider>>,
     /// The service definitions.
@@ -87,7 +87,10 @@ impl NodeInputs {
         let problems = [
             ("users", self.users.problems()),
             ("services", services),
-            ("attributes", AttributeResolver::problems(&self.sources)),
+            (
+                "attributes",
+                AttributeResolver::problems(&self.attribute_sources),
+            ),
         ];
         let problems = problems.into_iter();
         problems
@@ -126,7 +129,7 @@ pub fn check(
     let databases = users
         .as_ref()
         .and_then(|users| open_databases(config, users).map_err(&mut report).ok());
-    let directories = open_directories(config).map_err(&mut report).ok();
+    let directories = open_account_sources(config).map_err(&mut report).ok();
     let upstreams = load_upstreams(config).map_err(&mut report).ok();
     let services = load_services(config).map_err(&mut report).ok();
     let web = load_web(config).map_err(&mut report).ok();
@@ -135,7 +138,7 @@ pub fn check(
     let trust = load_trust(config).map_err(&mut report).ok();
     let assemble = || {
         audit.and(sockets)?;
-        let (directories, sources) = directories?;
+        let (directories, attribute_sources) = directories?;
         Some(NodeInputs {
             node: node?,
             tls: tls?,
@@ -145,7 +148,7 @@ pub fn check(
             users: users?,
             databases: databases?,
             directories,
-            sources,
+            attribute_sources,
             upstreams: upstreams?,
             services: Arc::new(services?),
             web: Arc::new(web?),
@@ -428,7 +431,7 @@ fn open_databases(
 type Directories = Vec<Arc<LdapAuthenticator>>;
 
 /// Opens the directories and the attribute sources.
-fn open_directories(
+fn open_account_sources(
     config: &Config,
 ) -> Result<(Directories, Vec<Arc<AttributeResolver>>), StartupProblem> {
     let directories = config.authn.ldap.0.iter();

@@ -104,9 +104,9 @@ fn missing_mail_warning(config: &Config) -> Option<String> {
 /// and `http.trusted_proxies` is empty. A proxy on a Unix socket is always trusted.
 fn untrusted_proxy_warning(config: &Config) -> Option<String> {
     let http = &config.http;
-    let by_proxy = matches!(http.listen, ListenAddress::Tcp(_)) && http.listen.is_local();
+    let is_behind_proxy = matches!(http.listen, ListenAddress::Tcp(_)) && http.listen.is_local();
     let is_throttled = config.authn.throttle.enabled;
-    (is_throttled && by_proxy && http.trusted_proxies.is_empty()).then(|| {
+    (is_throttled && is_behind_proxy && http.trusted_proxies.is_empty()).then(|| {
         format!(
             // Log reference: files/trusted-proxies | No reverse proxy is trusted | Set `http.trusted_proxies`
             "http.trusted_proxies: is empty, so all requests through a proxy on {} seem to come from the proxy, and \

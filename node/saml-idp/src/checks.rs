@@ -77,8 +77,10 @@ impl SamlIdp {
         let requesters: Vec<&str> = requesters.take(MAX_REQUESTERS).collect();
         let entity_id = &request.header.issuer;
         let consumer = select_acs(&sp.metadata, &request, received.is_ecp);
-        let (acs_url, is_supported) = match consumer {
-            Ok((consumer, is_supported)) => (consumer.location.clone(), is_supported),
+        let (acs_url, is_binding_supported) = match consumer {
+            Ok((consumer, is_binding_supported)) => {
+                (consumer.location.clone(), is_binding_supported)
+            }
             Err(error @ EndpointSelectionError::UnknownAcs) => {
                 return Err(audit_untrusted(context, &sp, &error));
             }
@@ -89,7 +91,7 @@ impl SamlIdp {
         let failure = if let Some(detail) = version_error {
             let message = "its request is not SAML 2.0".to_owned();
             Some((SamlStatusCode::VersionMismatch, detail, message))
-        } else if !is_supported {
+        } else if !is_binding_supported {
             let message = EndpointSelectionError::UnsupportedBinding.to_string();
             Some((
                 SamlStatusCode::Requester,
@@ -105,10 +107,10 @@ impl SamlIdp {
             )
         };
         if let Some((_, _, message)) = &failure {
-            let cause = RefusalDetails::new(RefusalReason::SamlNotPossible, Some(entity_id))
+            let details = RefusalDetails::new(RefusalReason::SamlNotPossible, Some(entity_id))
                 .with_detail(message);
             let summary = format!("{entity_id}: {message}");
-            context.audit_refusal(AuditAction::SamlResponseFailed, None, summary, cause);
+            context.audit_refusal(AuditAction::SamlResponseFailed, None, summary, details);
         }
         let pending = PendingAuthnRequest {
             entity_id: entity_id.clone(),
@@ -288,7 +290,7 @@ impl UntrustedMessageError for EndpointSelectionError {
 
 /// Returns the ACS, and whether the requested binding is supported.
 fn select_acs<'p>(
-    provider: &'p ServiceProvider,
+    sp: &'p ServiceProvider,
     request: &AuthnRequest,
     is_ecp: bool,
 ) -> Result<(&'p AssertionConsumer, bool), EndpointSelectionError> {
@@ -298,11 +300,11 @@ fn select_acs<'p>(
         binding: request.protocol_binding.as_deref(),
     };
     if is_ecp {
-        return Ok((provider.select_ecp_acs(requested)?, true));
+        return Ok((sp.select_ecp_acs(requested)?, true));
     }
-    match provider.select_acs(requested) {
+    match sp.select_acs(requested) {
         Err(EndpointSelectionError::UnsupportedBinding) => {
-            Ok((provider.select_acs(RequestedAcs::default())?, false))
+            Ok((sp.select_acs(RequestedAcs::default())?, false))
         }
         result => Ok((result?, true)),
     }
@@ -318,7 +320,7 @@ pub(crate) fn audit_untrusted(
     // The SP may have changed its key or URL since the metadata was fetched.
     let age = sp
         .fetched_at
-        .map(|at| format_metadata_age(at, context.date()));
+        .map(|at| format_metadata_age(at, context.wall_now()));
     let message = format!("{error}{}", age.unwrap_or_default());
     context.audit_refusal(
         AuditAction::SamlRequestFailed,
@@ -347,12 +349,12 @@ pub(crate) fn reject_message(
 
 pub(crate) fn audit_malformed(context: &RequestContext<'_>, message: &str, sender: Option<&str>) {
     let summary = format!("malformed request: {message}");
-    let cause = RefusalDetails::new(RefusalReason::MalformedRequest, sender).with_detail(message);
+    let details = RefusalDetails::new(RefusalReason::MalformedRequest, sender).with_detail(message);
     context.audit_refusal(
         AuditAction::ServiceAccessEnforcementTriggered,
         None,
         summary,
-        cause,
+        details,
     );
 }
 
@@ -388,7 +390,7 @@ pub(crate) fn check_header(
         }
         _ => {}
     }
-    let (now, issued_at): (Timestamp, Timestamp) = (context.date(), header.issue_instant);
+    let (now, issued_at): (Timestamp, Timestamp) = (context.wall_now(), header.issue_instant);
     let age = now.duration_since(issued_at);
     if age > MAX_REQUEST_AGE + skew {
         return Err(HeaderError::Expired);

@@ -28,28 +28,28 @@ impl SamlSp {
         languages: &LanguagePreferences<'_>,
         acs_url: &str,
     ) -> ServiceInfo {
-        let (provider, languages) = (&self.metadata, languages.tags());
+        let (metadata, languages) = (&self.metadata, languages.tags());
         let localized = |texts| select_translation(texts, &languages).map(str::to_owned);
         // Use the definition's name and links only if it is specific to this SP.
         let pattern = self.service.service_id.replace('\\', "");
-        let fallback = if pattern.contains(&provider.entity_id) {
+        let fallback = if pattern.contains(&metadata.entity_id) {
             service_info(&self.service)
         } else {
             ServiceInfo {
-                name: provider.entity_id.clone(),
+                name: metadata.entity_id.clone(),
                 ..ServiceInfo::default()
             }
         };
-        let logos = provider.logos.iter();
+        let logos = metadata.logos.iter();
         let logos = logos.filter(|logo| is_first_party_logo(&logo.url, acs_url));
         // The page has a square slot, and the smallest logos are list icons.
         let logo = logos.max_by_key(|logo| logo.width.min(logo.height));
         ServiceInfo {
-            name: localized(&provider.display_names).unwrap_or(fallback.name),
-            description: localized(&provider.descriptions).or(fallback.description),
+            name: localized(&metadata.display_names).unwrap_or(fallback.name),
+            description: localized(&metadata.descriptions).or(fallback.description),
             logo: logo.map(|logo| logo.url.clone()).or(fallback.logo),
-            information_url: localized(&provider.information_urls).or(fallback.information_url),
-            privacy_url: localized(&provider.privacy_urls).or(fallback.privacy_url),
+            information_url: localized(&metadata.information_urls).or(fallback.information_url),
+            privacy_url: localized(&metadata.privacy_urls).or(fallback.privacy_url),
         }
     }
 }

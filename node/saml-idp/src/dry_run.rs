@@ -28,7 +28,7 @@ impl SamlIdp {
         now: Timestamp,
     ) {
         self.inner
-            .providers
+            .resolver
             .query_mdq(services, entity_id, now, |_| true)
             .await;
     }
@@ -47,13 +47,10 @@ impl SamlIdp {
         entity_id: &str,
         user: &User,
     ) -> Result<Option<SamlPreview>, SpLookupError> {
-        let providers = &self.inner.providers;
-        let sp = providers.resolve_in(service, entity_id, now);
-        let sp = sp.or_else(|error| {
-            providers
-                .resolve_draft(service, entity_id, now)
-                .ok_or(error)
-        })?;
+        let resolver = &self.inner.resolver;
+        let sp = resolver.resolve_in(service, entity_id, now);
+        let sp =
+            sp.or_else(|error| resolver.resolve_draft(service, entity_id, now).ok_or(error))?;
         Ok(self.describe_response(config, &SamlSp::from(sp), user))
     }
 
@@ -72,15 +69,15 @@ impl SamlIdp {
         let name = value.unwrap_or(TRANSIENT_PLACEHOLDER).to_owned();
         let subject = sp.qualified_name_id(&issuer, name, format.clone());
         let attributes = sp.encode_attributes(&issuer, &subject, &names, attributes, |_| None);
-        let to_text = |value| match value {
-            SamlAttributeValue::Text(to_text) => to_text,
+        let value_text = |value| match value {
+            SamlAttributeValue::Text(value_text) => value_text,
             SamlAttributeValue::NameId(name) => name.value,
         };
         let attributes = attributes.into_iter();
         let attributes = attributes.map(|attribute| {
             (
                 attribute.name,
-                attribute.values.into_iter().map(to_text).collect(),
+                attribute.values.into_iter().map(value_text).collect(),
             )
         });
         let name_id = NameIdPreview {

@@ -66,7 +66,8 @@ impl SamlIdp {
         };
         let sender = sniff_issuer(&body);
         let sender = sender.as_deref();
-        let malformed = |error: xml::XmlError| to_fault(context, &malformed(&error), sender);
+        let malformed =
+            |error: xml::XmlError| audit_and_build_fault(context, &malformed(&error), sender);
         let envelope = parse(&body, &XmlLimits::MESSAGE).map_err(malformed)?;
         let message = soap::extract_message(&envelope).map_err(malformed)?;
         let received = ReceivedRequest {
@@ -80,13 +81,13 @@ impl SamlIdp {
         let CheckedRequest {
             responder,
             error_status,
-        } = checked.map_err(|refused| to_fault(context, &refused, sender))?;
-        let consumer = responder.request.acs_url.clone();
+        } = checked.map_err(|refusal| audit_and_build_fault(context, &refusal, sender))?;
+        let destination_url = responder.request.acs_url.clone();
         let message = match error_status {
             Some(status) => responder.ecp_error_response(context, status)?,
             None => responder.ecp_login(context).await?,
         };
-        Ok(soap::ecp_response(&message, &consumer))
+        Ok(soap::ecp_response(&message, &destination_url))
     }
 }
 
@@ -185,7 +186,7 @@ fn map_ticket_error(error: TicketError) -> EcpError {
 }
 
 /// Audits a rejected request as for a browser, and converts it to a fault.
-fn to_fault(
+fn audit_and_build_fault(
     context: &RequestContext<'_>,
     refusal: &LoginRefusal,
     sender: Option<&str>,

@@ -48,7 +48,7 @@ struct SpErrorReport {
 pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest) -> Response {
     let context = request.context();
     let report = SpErrorReport::parse(request.raw_query());
-    let (category, reason) = report.classify();
+    let (unmet_requirement, reason) = report.classify();
     // Do not audit a HEAD request, which only checks that the page exists.
     if request.head.method == Method::GET {
         let user = find_user(&context).await;
@@ -58,27 +58,27 @@ pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest
             entity_id.unwrap_or("an application"),
             reason.name()
         );
-        let cause = RefusalDetails::new(reason, entity_id);
-        let (message, cause) = match detail {
-            Some(detail) => (format!("{message}; {detail}"), cause.with_detail(&detail)),
-            None => (message, cause),
+        let details = RefusalDetails::new(reason, entity_id);
+        let (message, details) = match detail {
+            Some(detail) => (format!("{message}; {detail}"), details.with_detail(&detail)),
+            None => (message, details),
         };
         context.audit_refusal(
             AuditAction::SamlErrorReported,
             user.as_deref(),
             message,
-            cause,
+            details,
         );
     }
     // No MDQ lookup is needed: the user has just logged in to the SP, so its metadata is cached.
-    let (providers, services) = (&idp.inner.providers, &context.sso.services);
-    let find_sp = |id: &String| providers.resolve(services, id, context.date()).ok();
+    let (resolver, services) = (&idp.inner.resolver, &context.sso.services);
+    let find_sp = |id: &String| resolver.resolve(services, id, context.wall_now()).ok();
     let sp = report
         .entity_id
         .as_ref()
         .and_then(find_sp)
         .map(SamlSp::from);
-    let page = build_page(&context, category, sp.as_ref());
+    let page = build_page(&context, unmet_requirement, sp.as_ref());
     let page = Page::ServiceError(Box::new(page));
     context.page(StatusCode::OK, &page, &CspOptions::default())
 }
@@ -99,7 +99,7 @@ async fn find_user(context: &RequestContext<'_>) -> Option<String> {
 
 fn build_page(
     context: &RequestContext<'_>,
-    category: UnmetRequirement,
+    unmet_requirement: UnmetRequirement,
     sp: Option<&SamlSp>,
 ) -> ServiceErrorPage {
     let config = context.sso.config.load();
@@ -113,7 +113,7 @@ fn build_page(
     // The ACS URL affects only the logo, which this page does not show.
     let info = sp.map(|sp| sp.display_info(&languages, ""));
     ServiceErrorPage {
-        requirement: category,
+        requirement: unmet_requirement,
         service: info.as_ref().map(|info| info.name.clone()),
         service_url: info.and_then(|info| info.information_url),
         help_name: support.and_then(|support| support.name.clone()),
@@ -204,7 +204,7 @@ impl SpErrorReport {
 /// Returns the friendly name of a standard attribute, given any of its names.
 fn standard_friendly_name(name: &str) -> Option<&'static str> {
     attribute_names::friendly_name_for_urn(attribute_names::attribute_urn(
-        attribute_names::short_name(name),
+        attribute_names::to_friendly_name(name),
     )?)
 }
 

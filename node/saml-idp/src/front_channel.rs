@@ -145,10 +145,10 @@ impl SamlIdp {
                 application: sp, ..
             } => sp.as_str(),
         };
-        let now = context.date();
+        let now = context.wall_now();
         let result = self
             .inner
-            .providers
+            .resolver
             .resolve(&context.sso.services, entity_id, now);
         let sp = SamlSp::from(result.ok()?);
         let (signing, keys) = (&sp.settings.signing, self.inner.keys.load());

@@ -35,7 +35,7 @@ impl SamlIssuer {
             entity_id: configured
                 .map_or_else(|| format!("{base}{DEFAULT_ENTITY_PATH}"), str::to_owned),
             base_url: base.to_owned(),
-            origin: Url::parse(base)?.root(),
+            origin: Url::parse(base)?.raw_origin(),
         })
     }
 

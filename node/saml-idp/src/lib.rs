@@ -70,7 +70,7 @@ pub struct SamlIdp {
 #[derive(Debug, Default)]
 struct Inner {
     keys: SamlKeys,
-    providers: MetadataResolver,
+    resolver: MetadataResolver,
 }
 
 /// The state of the keys and the metadata, for monitoring.
@@ -90,10 +90,10 @@ pub struct SamlHealth {
 
 impl SamlIdp {
     /// Creates an identity provider that looks up SPs with `resolver`.
-    pub fn new(providers: MetadataResolver) -> Self {
+    pub fn new(resolver: MetadataResolver) -> Self {
         Self {
             inner: Arc::new(Inner {
-                providers,
+                resolver,
                 ..Inner::default()
             }),
         }
@@ -132,8 +132,8 @@ impl SamlIdp {
     /// Lists the SPs that this node knows, for operators.
     pub fn report(&self, config: &Config, now: Timestamp) -> SamlReport {
         let issuer = SamlIssuer::from_config(config);
-        let mut applications = self.inner.providers.report(now);
-        applications.extend(self.inner.providers.failures());
+        let mut applications = self.inner.resolver.report(now);
+        applications.extend(self.inner.resolver.failures());
         SamlReport {
             entity_id: issuer.map(|issuer| issuer.entity_id),
             applications,
@@ -143,13 +143,13 @@ impl SamlIdp {
 
     /// Returns the state of the keys and the metadata.
     pub fn health(&self, now: Timestamp) -> SamlHealth {
-        let problems = self.inner.providers.problems(now);
+        let problems = self.inner.resolver.problems(now);
         SamlHealth {
             problems: (!problems.is_empty()).then(|| problems.join("\n")),
             certificate_expires_at: self.inner.keys.load().expires_at(),
-            metadata_expires_at: self.inner.providers.earliest_expiry(),
-            oldest_metadata_fetch: self.inner.providers.oldest_fetch(),
-            failing_sources: self.inner.providers.failures().len(),
+            metadata_expires_at: self.inner.resolver.earliest_expiry(),
+            oldest_metadata_fetch: self.inner.resolver.oldest_fetch(),
+            failing_sources: self.inner.resolver.failures().len(),
         }
     }
 
@@ -160,11 +160,11 @@ impl SamlIdp {
 
     /// Reloads the metadata. Blocking.
     pub fn refresh(&self, services: &ServiceRegistry, now: Timestamp) {
-        self.inner.providers.refresh(services, now);
+        self.inner.resolver.refresh(services, now);
     }
 
     /// Fetches the metadata that is due, if it is this node's turn.
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
-        self.inner.providers.fetch_due(services, now).await;
+        self.inner.resolver.fetch_due(services, now).await;
     }
 }

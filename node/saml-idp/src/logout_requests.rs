@@ -38,19 +38,19 @@ impl LogoutMessageBuilder for SamlIdp {
     ) -> Result<LogoutMessage, NoLogoutMessage> {
         let issuer = SamlIssuer::from_config(config)
             .ok_or_else(|| unavailable(&"http.public_url is not set"))?;
-        let (entity_id, format) = SamlSp::parse_service_url(&visit.usage.url);
-        let providers = &self.inner.providers;
-        let sp = providers.resolve_in(visit.service, entity_id, visit.now);
+        let (entity_id, format) = SamlSp::parse_service_url(&visit.service_use.url);
+        let resolver = &self.inner.resolver;
+        let sp = resolver.resolve_in(visit.service, entity_id, visit.now);
         let sp = SamlSp::from(sp.map_err(|error| unavailable(&error))?);
         let release = self.release(config, &sp, visit.user, None);
         let names = release
             .ok_or_else(|| unavailable(&"the user has no NameID for this SP"))?
             .names;
-        let session = original_session(visit.usage, visit.session);
+        let session = original_session(visit.service_use, visit.session);
         let format = sp.issued_format(format);
         let name_id = sp.name_id(&issuer, &session, &names, format);
         let logout = PendingLogout {
-            service_url: visit.usage.url.clone(),
+            service_url: visit.service_use.url.clone(),
             name_id: name_id.value,
             session_index: session_index(&session, entity_id),
             id: visit.id.clone(),
@@ -74,7 +74,7 @@ impl LogoutMessageBuilder for SamlIdp {
             xml = sign(xml, credential).map_err(|error| unavailable(&error))?;
         }
         let delivery = LogoutChannel::Back {
-            reach: sp.allowed_networks(&url),
+            scope: sp.allowed_networks(&url),
             body: PostBody {
                 media_type: MEDIA_TYPE,
                 content: envelope(&xml).into(),

@@ -9,7 +9,7 @@ use crate::SamlIdp;
 use crate::error::ERROR_URL_QUERY;
 use crate::issuer::SamlIssuer;
 use castor_config::Config;
-use castor_sso::sign_in::institution::{institution, saml_metadata};
+use castor_sso::sign_in::institution::{institution_metadata, saml_metadata};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::pages::ErrorPageKind;
 use castor_web::paths::{
@@ -61,7 +61,7 @@ impl SamlIdp {
                 endpoint(SIMPLE_SIGN, SAML_SIMPLE_SIGN_SSO),
                 endpoint(SOAP, SAML_ECP),
             ],
-            ..institution(config)
+            ..institution_metadata(config)
         };
         Some(metadata.write())
     }

@@ -129,7 +129,7 @@ impl SamlIdp {
         if config.authn.is_case_sensitive() {
             return None;
         }
-        let (documents, key) = (self.inner.providers.documents()?, user.key());
+        let (documents, key) = (self.inner.resolver.documents()?, user.key());
         let document = name_ids::find_shard(&documents.versions().read(), key.as_str())?;
         name_ids::find_owner(&document, entity_id, key.as_str())
             .filter(|owner| *owner != to_nfc(user.as_str()))
@@ -142,12 +142,12 @@ impl SamlIdp {
         entity_id: &'a str,
         user: &'a str,
     ) -> NameIdCandidates<'a> {
-        let case_matters = config.authn.is_case_sensitive();
+        let is_case_sensitive = config.authn.is_case_sensitive();
         let lookup = move || {
-            let documents = self.inner.providers.documents()?;
+            let documents = self.inner.resolver.documents()?;
             let (exact_name, key) = (to_nfc(user), UserKey::new(user));
             let document = name_ids::find_shard(&documents.versions().read(), key.as_str())?;
-            let exact_name = case_matters.then_some(&*exact_name);
+            let exact_name = is_case_sensitive.then_some(&*exact_name);
             name_ids::find_name_id(&document, entity_id, key.as_str(), exact_name)
         };
         NameIdCandidates {

@@ -38,7 +38,7 @@ impl SamlIdp {
         let mut names =
             self.name_id_candidates(config, &sp.metadata.entity_id, user.name().as_str());
         let needs_stored_name = service.release.depends_on_sp();
-        let provider = RequestingSp {
+        let requesting_sp = RequestingSp {
             metadata: &sp.metadata,
             is_verified: sp.is_verified,
             requested: sp
@@ -48,7 +48,7 @@ impl SamlIdp {
             stored_name: needs_stored_name.then(|| names.imported_id()).flatten(),
             settings: &config.saml,
         };
-        let released = user.release_to_sp(&provider)?;
+        let released = user.release_to_sp(&requesting_sp)?;
         let is_opaque = sp.settings.name_id.is_opaque;
         names.username = Some(released.user);
         // Do not fall back to the user name, which could equal another user's value of the missing

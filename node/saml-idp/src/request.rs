@@ -85,13 +85,13 @@ pub(crate) struct PendingAuthnRequest {
 impl PendingAuthnRequest {
     /// Seals the request into the parameters of the login page. Returns `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
-        let tickets = &context.sso.replica;
+        let replica = &context.sso.replica;
         let mut value = serde_json::to_value(&self).ok()?;
         // A node of the previous release may continue the login. It reads the context class from
         // this field.
         value["k"] = PASSWORD_PROTECTED.into();
         let json = serde_json::to_vec(&value).ok()?;
-        let (keyring, nonce) = (tickets.keyring(), context.sso.nonce());
+        let (keyring, nonce) = (replica.keyring(), context.sso.nonce());
         let sealed =
             SealedValue::seal(&keyring, KeyPurpose::LoginFlow, SEAL_CONTEXT, nonce, &json).ok()?;
         Some(FlowState {
@@ -102,9 +102,9 @@ impl PendingAuthnRequest {
     }
 
     fn unseal(token: &str, context: &RequestContext<'_>) -> Option<Self> {
-        let tickets = &context.sso.replica;
+        let replica = &context.sso.replica;
         let sealed = SealedValue::from_text(token).ok()?;
-        let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, SEAL_CONTEXT);
+        let opened = sealed.open(&replica.keyring(), KeyPurpose::LoginFlow, SEAL_CONTEXT);
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
     }
 
@@ -150,8 +150,8 @@ impl ProtocolAdapter for SamlIdp {
     }
 
     fn display_name(&self, context: &RequestContext<'_>, entity_id: &str) -> Option<String> {
-        let providers = &self.inner.providers;
-        let result = providers.resolve(&context.sso.services, entity_id, context.date());
+        let resolver = &self.inner.resolver;
+        let result = resolver.resolve(&context.sso.services, entity_id, context.wall_now());
         Some(
             SamlSp::from(result.ok()?)
                 .display_info(&context.languages(), "")
@@ -187,13 +187,13 @@ impl SamlIdp {
         let keys = self.inner.keys.load();
         if keys.signing_key(&sp.settings.signing).is_none() {
             // Fail before the user enters a password.
-            let cause =
+            let details =
                 RefusalDetails::new(RefusalReason::NoSamlResponse, Some(&request.entity_id));
             context.audit_refusal(
                 AuditAction::SamlResponseFailed,
                 None,
                 NoSigningKeyError.to_string(),
-                cause,
+                details,
             );
             return Err(LoginRefusal::NotConfigured);
         }

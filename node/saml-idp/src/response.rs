@@ -114,7 +114,7 @@ impl SamlResponder {
             _ => (ErrorPageKind::Internal, RefusalReason::NoSamlResponse),
         };
         let detail = error.to_string();
-        let cause = self.audit_cause(reason).with_detail(&detail);
+        let details = self.refusal_details(reason).with_detail(&detail);
         tracing::warn!(
             application = self.request.entity_id,
             "no SAML assertion: {detail}"
@@ -123,7 +123,7 @@ impl SamlResponder {
             AuditAction::SamlResponseFailed,
             Some(user.as_str()),
             detail,
-            cause,
+            details,
         );
         let status =
             SamlStatus::failure(SamlStatusCode::Responder, SamlStatusDetail::NoAuthnContext);
@@ -165,7 +165,7 @@ impl SamlResponder {
         result.ok()
     }
 
-    fn audit_cause(&self, reason: RefusalReason) -> RefusalDetails {
+    fn refusal_details(&self, reason: RefusalReason) -> RefusalDetails {
         RefusalDetails::new(reason, Some(&self.request.entity_id))
     }
 
@@ -189,7 +189,7 @@ impl SamlResponder {
         Message {
             header: MessageHeader {
                 id: generate_id(context),
-                issue_instant: context.date(),
+                issue_instant: context.wall_now(),
                 destination: Some(self.request.acs_url.clone()),
                 issuer: self.sp.idp_entity_id(issuer),
             },
@@ -224,12 +224,12 @@ impl SamlResponder {
         &'a self,
         credential: &'a SamlCredential,
     ) -> Result<ResponseProtection<'a>, AssertionError> {
-        let (settings, provider) = (&self.sp.settings, &self.sp.metadata);
-        let requested = provider.entity_flag(ServiceProvider::SIGN_ASSERTIONS);
-        let requested = requested.or(provider.want_assertions_signed.then_some(true));
+        let (settings, metadata) = (&self.sp.settings, &self.sp.metadata);
+        let requested = metadata.entity_flag(ServiceProvider::SIGN_ASSERTIONS);
+        let requested = requested.or(metadata.want_assertions_signed.then_some(true));
         let signing = settings.signing.signed_parts(requested);
         let signs_response =
-            signing.response || provider.entity_flag(ServiceProvider::SIGN_RESPONSES) == Some(true);
+            signing.response || metadata.entity_flag(ServiceProvider::SIGN_RESPONSES) == Some(true);
         Ok(ResponseProtection {
             sign_assertion: signing.assertion.then_some(credential),
             sign_response: signs_response.then_some(credential),
@@ -240,12 +240,12 @@ impl SamlResponder {
     fn select_encryption(
         &self,
     ) -> Result<Option<(&EncryptionRecipient, AssertionCipher)>, AssertionError> {
-        let (settings, provider) = (&self.sp.settings.encryption, &self.sp.metadata);
-        let is_requested = provider.entity_flag(ServiceProvider::ENCRYPT_ASSERTIONS) == Some(true);
+        let (settings, metadata) = (&self.sp.settings.encryption, &self.sp.metadata);
+        let is_requested = metadata.entity_flag(ServiceProvider::ENCRYPT_ASSERTIONS) == Some(true);
         if !settings.always && !is_requested {
             return Ok(None);
         }
-        let mut recipients = provider.encryption.iter();
+        let mut recipients = metadata.encryption.iter();
         let selected = recipients.find_map(|recipient| {
             Some((recipient, recipient.select_cipher(&settings.algorithms)?))
         });
@@ -269,14 +269,15 @@ impl SamlResponder {
         let authn_context = self
             .sp
             .asserted_context_class(&self.request, authorized.user());
-        let (key, now): (TicketKey, Timestamp) = (authorized.session_key(), context.date());
-        let tickets = &context.sso.replica;
-        let date = |ticket_time| clock::timestamp(tickets.date(ticket_time));
+        let (session_key, now): (TicketKey, Timestamp) =
+            (authorized.session_key(), context.wall_now());
+        let replica = &context.sso.replica;
+        let to_timestamp = |ticket_time| clock::timestamp(replica.to_wall_time(ticket_time));
         let format = self.request.name_id_format.clone();
         let sp = &self.sp;
-        let name_id = sp.name_id(issuer, &key, &names, format);
+        let name_id = sp.name_id(issuer, &session_key, &names, format);
         let skew = settings.skew();
-        let renaming = sp.attribute_name_mapper(&context.sso.config.load());
+        let map_name = sp.attribute_name_mapper(&context.sso.config.load());
         let in_response_to = self.request.id.clone();
         let mut audiences = vec![entity_id.clone()];
         audiences.extend(settings.audiences.iter().cloned());
@@ -287,12 +288,12 @@ impl SamlResponder {
             not_before: now - skew,
             not_on_or_after: now + ASSERTION_LIFETIME + skew,
             audiences,
-            authn_instant: date(authorized.logged_in_at()),
+            authn_instant: to_timestamp(authorized.logged_in_at()),
             authn_context: authn_context.ok_or(AssertionError::UnmetAuthnContext)?,
-            session_index: Some(session_index(&key, entity_id)),
+            session_index: Some(session_index(&session_key, entity_id)),
             session_not_on_or_after: (!settings.omitted.session_end)
-                .then(|| date(authorized.expires_at())),
-            attributes: sp.encode_attributes(issuer, &name_id, &names, attributes, renaming),
+                .then(|| to_timestamp(authorized.expires_at())),
+            attributes: sp.encode_attributes(issuer, &name_id, &names, attributes, map_name),
             name_id,
         })
     }

@@ -5,7 +5,7 @@ use axum::Extension;
 use axum::response::Response;
 use castor_proto::delta::ServiceUse;
 use castor_proto::ticket::TicketKey;
-use castor_saml::binding::redirect::RedirectMessage;
+use castor_saml::binding::redirect::DecodedMessage;
 use castor_saml::binding::{self, SamlMessageKind};
 use castor_saml::message::{LogoutRequest, LogoutResponse};
 use castor_saml::metadata::RequestedAcs;
@@ -91,7 +91,7 @@ pub(crate) async fn post(
 
 /// Returns whether an SP reports that its logout failed. The response is not verified, because it
 /// affects only the reported result of this logout.
-fn is_failure_response(received: &RedirectMessage) -> bool {
+fn is_failure_response(received: &DecodedMessage) -> bool {
     let root = parse(&received.message, &XmlLimits::MESSAGE).ok();
     let response = root.and_then(|root| LogoutResponse::parse(&root).ok());
     response.is_some_and(|response| response.failure_reason().is_some())
@@ -109,18 +109,18 @@ impl ReceivedLogout {
     /// Returns the browser's destination after the logout: the SP, with a logout response if it
     /// accepts one.
     fn final_destination(&self, relay_state: Option<&str>) -> Option<LogoutDestination> {
-        let (provider, settings) = (&self.sp.metadata, &self.sp.settings);
+        let (metadata, settings) = (&self.sp.metadata, &self.sp.settings);
         if self.sp.logout_response_endpoint().is_some() {
             let response = LogoutStep::Response {
-                application: provider.entity_id.clone(),
+                application: metadata.entity_id.clone(),
                 request: self.request.header.id.clone(),
                 relay_state: relay_state.map(str::to_owned),
             };
             return Some(LogoutDestination::Response(response.to_json()));
         }
-        let consumer = provider.select_acs(RequestedAcs::default()).ok();
+        let consumer = metadata.select_acs(RequestedAcs::default()).ok();
         let home_page =
-            consumer.and_then(|consumer| Some(Url::parse(&consumer.location)?.root() + "/"));
+            consumer.and_then(|consumer| Some(Url::parse(&consumer.location)?.raw_origin() + "/"));
         home_page
             .filter(|_| settings.logout.sends_response)
             .map(LogoutDestination::Url)
@@ -132,7 +132,7 @@ impl SamlIdp {
     async fn handle_logout_message(
         &self,
         context: &RequestContext<'_>,
-        received: &RedirectMessage,
+        received: &DecodedMessage,
         has_cookies: bool,
     ) -> Response {
         let cookie_name = match received.kind {
@@ -167,7 +167,7 @@ impl SamlIdp {
         &self,
         context: &RequestContext<'_>,
         logout: ReceivedLogout,
-        received: &RedirectMessage,
+        received: &DecodedMessage,
     ) -> Response {
         let cookie = context.read_session_cookie();
         let session = match cookie.id_for_logout() {
@@ -225,7 +225,7 @@ impl SamlIdp {
     fn check_logout_request(
         &self,
         context: &RequestContext<'_>,
-        received: &RedirectMessage,
+        received: &DecodedMessage,
     ) -> Result<ReceivedLogout, LoginRefusal> {
         let root =
             parse(&received.message, &XmlLimits::MESSAGE).map_err(|error| malformed(&error))?;
@@ -248,7 +248,7 @@ impl SamlIdp {
             .map_err(|error| malformed(&error))?;
         if request
             .not_on_or_after
-            .is_some_and(|expiry| expiry <= context.date() - skew)
+            .is_some_and(|expiry| expiry <= context.wall_now() - skew)
         {
             return Err(malformed(&"the logout request has expired"));
         }
@@ -285,7 +285,7 @@ impl SamlIdp {
                 && name.value == request.name_id.value
         };
         let key = session.id().key();
-        let visited = session.visits(context);
+        let visited = session.services_to_notify(context);
         let matches_visit = |(_, visit): &(_, ServiceUse)| {
             let (visited, format) = SamlSp::parse_service_url(&visit.url);
             visited == entity_id && matches(&original_session(visit, &key), format)
@@ -301,15 +301,15 @@ fn render_confirmation(
     logout: &ReceivedLogout,
     relay_state: Option<&str>,
 ) -> Response {
-    let provider = &logout.sp.metadata;
+    let metadata = &logout.sp.metadata;
     let destination = logout.final_destination(relay_state);
-    let page = confirm_service_logout(context, Some(&provider.entity_id), destination);
+    let page = confirm_service_logout(context, Some(&metadata.entity_id), destination);
     page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 
 /// Renders a page that posts the form again from Castor's origin. Browsers may withhold cookies
 /// from a cross-site POST, or from a path outside the prefix.
-fn render_repost_form(context: &RequestContext<'_>, received: &RedirectMessage) -> Response {
+fn render_repost_form(context: &RequestContext<'_>, received: &DecodedMessage) -> Response {
     let text = String::from_utf8_lossy(&received.message);
     let relay_state = received.relay_state.as_deref();
     let fields = binding::post::form_fields(received.kind, &text, relay_state);

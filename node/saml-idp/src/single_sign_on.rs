@@ -5,7 +5,7 @@
 
 use axum::Extension;
 use axum::response::Response;
-use castor_saml::binding::{self, SamlMessageKind, redirect::RedirectMessage};
+use castor_saml::binding::{self, SamlMessageKind, redirect::DecodedMessage};
 use castor_saml::message::AuthnRequest;
 use castor_saml::metadata::RequestedAcs;
 use castor_saml::xml::{XmlLimits, parse};
@@ -67,16 +67,16 @@ pub(crate) async fn unsolicited(
         Err(error) => return reject_malformed(&context, &error.to_string(), b""),
     };
     if let Ok(Some(entity_id)) = trimmed_param(&query, "providerId")
-        && idp.inner.providers.has_mdq_source()
+        && idp.inner.resolver.has_mdq_source()
     {
         let acs = RequestedAcs {
             url: trimmed_param(&query, "shire").ok().flatten(),
             ..RequestedAcs::default()
         };
         let matches = |sp: &castor_metadata::ResolvedSp| sp.metadata.select_acs(acs).is_ok();
-        let (services, now) = (&context.sso.services, context.date());
+        let (services, now) = (&context.sso.services, context.wall_now());
         idp.inner
-            .providers
+            .resolver
             .query_mdq(services, entity_id, now, matches)
             .await;
     }
@@ -114,7 +114,7 @@ pub(crate) fn reject_malformed(
 pub(crate) async fn read_post(
     context: &RequestContext<'_>,
     body: axum::body::Body,
-) -> Result<RedirectMessage, Box<Response>> {
+) -> Result<DecodedMessage, Box<Response>> {
     let limit = context.sso.config.load().http.max_body.0;
     let Some(body) = form::read_body(body, limit).await else {
         let mut response = reject_malformed(context, "the form is longer than http.max_body", b"");
@@ -135,7 +135,7 @@ pub(crate) async fn read_post(
         let message = message.map_err(|error| error.to_string())?;
         let signature =
             binding::post::parse_signature(kind, &message, relay_state, algorithm, value);
-        Ok(RedirectMessage {
+        Ok(DecodedMessage {
             kind,
             relay_state: relay_state.map(str::to_owned),
             signature: signature.map_err(|error| error.to_string())?,
@@ -160,7 +160,7 @@ impl SamlIdp {
     async fn handle_authn_request(
         &self,
         context: &RequestContext<'_>,
-        received: &RedirectMessage,
+        received: &DecodedMessage,
     ) -> Response {
         if received.kind != SamlMessageKind::Request {
             let reason = "expected SAMLRequest, not SAMLResponse";
@@ -192,14 +192,14 @@ impl SamlIdp {
         context: &RequestContext<'_>,
         received: &ReceivedRequest<'_>,
     ) {
-        let providers = &self.inner.providers;
-        if providers.has_mdq_source()
+        let resolver = &self.inner.resolver;
+        if resolver.has_mdq_source()
             && let Ok(request) = AuthnRequest::parse(received.message)
         {
-            let (services, now) = (&context.sso.services, context.date());
+            let (services, now) = (&context.sso.services, context.wall_now());
             let matches =
                 |sp: &castor_metadata::ResolvedSp| received.matches_metadata(&request, sp);
-            providers
+            resolver
                 .query_mdq(services, &request.header.issuer, now, matches)
                 .await;
         }

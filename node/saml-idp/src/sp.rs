@@ -34,13 +34,13 @@ impl SamlIdp {
         context: &RequestContext<'_>,
         entity_id: &str,
     ) -> Result<SamlSp, LoginRefusal> {
-        let (services, now) = (&context.sso.services, context.date());
-        let find = || self.inner.providers.resolve(services, entity_id, now);
+        let (services, now) = (&context.sso.services, context.wall_now());
+        let find = || self.inner.resolver.resolve(services, entity_id, now);
         let result = find().or_else(|error| {
             if error == SpLookupError::NoDefinition {
                 return Err(error);
             }
-            self.inner.providers.catch_up(services, now);
+            self.inner.resolver.catch_up(services, now);
             find()
         });
         result.map(SamlSp::from).map_err(|error| {

@@ -77,22 +77,24 @@ fn bench(criterion: &mut Criterion) {
         let credential =
             SamlCredential::from_pem(&sample(format!("{key}.key")), &sample(format!("{key}.crt")))
                 .unwrap();
-        let assertion = ResponseProtection {
+        let assertion_only = ResponseProtection {
             sign_assertion: Some(&credential),
             ..ResponseProtection::default()
         };
         let both = ResponseProtection {
             sign_response: Some(&credential),
-            ..assertion
+            ..assertion_only
         };
         let response = response();
         let signed = response.write(both).unwrap().into_text();
-        let length = response.write(assertion).unwrap().text().len();
+        let length = response.write(assertion_only).unwrap().text().len();
         let certificates = [credential.certificate().clone()];
         group.throughput(Throughput::Elements(1));
         let name = format!("sign/{algorithm}/{length}-bytes");
         group.bench_function(name, |b| {
-            b.iter_custom(|iterations| measure(iterations, || response.write(assertion).unwrap()));
+            b.iter_custom(|iterations| {
+                measure(iterations, || response.write(assertion_only).unwrap())
+            });
         });
         let name = format!("verify/{algorithm}/{}-bytes", signed.len());
         group.bench_function(name, |b| {

@@ -37,16 +37,16 @@ pub(crate) fn sign_element(text: &str, id: &str, credential: &SamlCredential) ->
         .find(|element| element.attribute("ID") == Some(id));
     let element_text = canonicalize(element.unwrap(), &[], None);
     // The signature depends only on the canonical text.
-    let draft = CanonicalXml::from_canonical(element_text.clone(), id);
-    let signed = sign(draft, credential).unwrap().into_text();
+    let unsigned = CanonicalXml::from_canonical(element_text.clone(), id);
+    let signed = sign(unsigned, credential).unwrap().into_text();
     let signature = signed.strip_suffix(&element_text).unwrap();
     text.replacen(&format!("<!--{id}-->"), signature, 1)
 }
 
 /// Encrypts any text for a certificate, as an `EncryptedAssertion`.
 pub(crate) fn encrypt_text(text: &str, recipient: &Certificate, cipher: AssertionCipher) -> String {
-    let draft = CanonicalXml::from_canonical(text.to_owned(), "");
-    encrypt(&draft, &recipient.clone().into(), cipher)
+    let plaintext = CanonicalXml::from_canonical(text.to_owned(), "");
+    encrypt(&plaintext, &recipient.clone().into(), cipher)
         .unwrap()
         .into_text()
 }

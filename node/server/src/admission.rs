@@ -55,7 +55,7 @@ impl AdmissionControl {
         if length <= SMALL_BODY_BYTES {
             return (body, None);
         }
-        let (bodies, share) = (Arc::clone(&self.bodies), BodyPermit::default());
+        let (bodies, body_permit) = (Arc::clone(&self.bodies), BodyPermit::default());
         let kib = to_kib(length.saturating_mul(BODY_COPIES)).min(self.max_body_kib);
         let acquire = Box::pin(async move { bodies.acquire_many_owned(kib).await.ok() });
         (
@@ -63,9 +63,9 @@ impl AdmissionControl {
                 body,
                 bytes_read: 0,
                 acquire,
-                share: Arc::clone(&share),
+                body_permit: Arc::clone(&body_permit),
             }),
-            Some(share),
+            Some(body_permit),
         )
     }
 }
@@ -77,7 +77,7 @@ struct AdmittedBody<F> {
     body: Body,
     bytes_read: u64,
     acquire: Pin<Box<F>>,
-    share: BodyPermit,
+    body_permit: BodyPermit,
 }
 
 impl<F: Future<Output = Option<OwnedSemaphorePermit>>> HttpBody for AdmittedBody<F> {
@@ -88,9 +88,9 @@ impl<F: Future<Output = Option<OwnedSemaphorePermit>>> HttpBody for AdmittedBody
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.bytes_read > SMALL_BODY_BYTES && self.share.get().is_none() {
+        if self.bytes_read > SMALL_BODY_BYTES && self.body_permit.get().is_none() {
             let permit = ready!(self.acquire.as_mut().poll(cx));
-            self.share.get_or_init(|| permit);
+            self.body_permit.get_or_init(|| permit);
         }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let Some(Ok(frame)) = &frame {
@@ -116,12 +116,12 @@ mod tests {
     async fn only_large_bodies_wait_for_memory() {
         let admission = AdmissionControl::new(1, 1 << 20, 64 << 10);
         let read = async |length| {
-            let (body, share) = admission.admit_body(Body::from(vec![0; length]));
+            let (body, body_permit) = admission.admit_body(Body::from(vec![0; length]));
             let read = tokio::time::timeout(
                 std::time::Duration::from_secs(1),
                 axum::body::to_bytes(body, length),
             );
-            read.await.ok().map(|_| share)
+            read.await.ok().map(|_| body_permit)
         };
         let first = read(300_000).await.unwrap();
         assert!(read(300_000).await.is_none() && read(10_000).await.is_some());

@@ -416,12 +416,15 @@ async fn closing_server_sends_connection_close() {
 #[tokio::test(start_paused = true)]
 async fn malformed_and_oversized_heads_are_refused() {
     let server = serve(LIMITS);
-    let many: String = (0..100).map(|n| format!("h{n}: x\r\n")).collect();
-    let long = "x".repeat(200_000);
+    let many_headers: String = (0..100).map(|n| format!("h{n}: x\r\n")).collect();
+    let long_value = "x".repeat(200_000);
     for (request, status) in [
         ("\x16\x03\x01 hello\r\n\r\n".to_owned(), "400"),
-        (format!("GET / HTTP/1.1\r\n{many}\r\n"), "431"),
-        (format!("GET / HTTP/1.1\r\nlong: {long}\r\n\r\n"), "431"),
+        (format!("GET / HTTP/1.1\r\n{many_headers}\r\n"), "431"),
+        (
+            format!("GET / HTTP/1.1\r\nlong: {long_value}\r\n\r\n"),
+            "431",
+        ),
     ] {
         let mut stream = server.connect().await;
         let (mut reader, mut writer) = stream.split();

@@ -112,7 +112,7 @@ pub fn friendly_name_for_urn(urn: &str) -> Option<&'static str> {
 }
 
 /// Converts a URN or a SAML 1 name to the friendly name. Other names are returned unchanged.
-pub fn short_name(name: &str) -> &str {
+pub fn to_friendly_name(name: &str) -> &str {
     let strip = |legacy: &&str| {
         let (prefix, rest) = name.split_at_checked(legacy.len())?;
         prefix.eq_ignore_ascii_case(legacy).then_some(rest)
@@ -123,7 +123,7 @@ pub fn short_name(name: &str) -> &str {
 
 /// Returns whether two names refer to the same attribute.
 pub fn is_same_attribute(name: &str, other: &str) -> bool {
-    short_name(name).eq_ignore_ascii_case(short_name(other))
+    to_friendly_name(name).eq_ignore_ascii_case(to_friendly_name(other))
 }
 
 /// Returns whether services identify users by this attribute.

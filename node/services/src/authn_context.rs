@@ -48,10 +48,10 @@ pub const AUTHN_CONTEXTS: [AuthnContext; 9] = [
         strength: 3,
         factors: &[Factor::Totp],
     },
-    with_password(PASSWORD_PROTECTED, 2),
-    with_password("https://refeds.org/profile/sfa", 2),
-    with_password(PASSWORD, 1),
-    with_password("urn:oasis:names:tc:SAML:2.0:ac:classes:unspecified", 0),
+    password_based(PASSWORD_PROTECTED, 2),
+    password_based("https://refeds.org/profile/sfa", 2),
+    password_based(PASSWORD, 1),
+    password_based("urn:oasis:names:tc:SAML:2.0:ac:classes:unspecified", 0),
 ];
 
 const fn phishing_resistant(class: &'static str) -> AuthnContext {
@@ -62,7 +62,7 @@ const fn phishing_resistant(class: &'static str) -> AuthnContext {
     }
 }
 
-const fn with_password(class: &'static str, strength: u8) -> AuthnContext {
+const fn password_based(class: &'static str, strength: u8) -> AuthnContext {
     AuthnContext {
         class,
         strength,

@@ -103,10 +103,10 @@ impl DefinitionBackup {
     /// Copies changed files, and deletes the copies of definitions that are no longer active.
     /// Blocking.
     pub(super) fn write(&self, history: &FolderHistory) {
-        let copied = self.sync_files(&history.definitions);
+        let sync_result = self.sync_files(&history.definitions);
         // Write the list even if a copy failed, because the other definitions depend on it.
-        let listed = self.write_missing_list(&history.missing(&self.source).files);
-        if let Err(error) = copied.and(listed) {
+        let list_result = self.write_missing_list(&history.missing(&self.source).files);
+        if let Err(error) = sync_result.and(list_result) {
             tracing::warn!(place = %self.path.display(), %error, "cannot save the list of missing definitions, so this node will lose it at a restart");
         }
     }

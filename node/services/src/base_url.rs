@@ -86,7 +86,7 @@ pub fn find_fallback(
 
 /// Returns whether a matching definition is certain to serve `url`. A definition for many SPs
 /// serves only those in its metadata.
-fn serves_for_certain(service: &RegisteredService, url: &str) -> bool {
+fn is_certain_to_serve(service: &RegisteredService, url: &str) -> bool {
     service.protocol != ServiceProtocol::Saml
         || service.entity_id().is_some()
         || uploaded::is_dedicated_to(&service.document, url)
@@ -103,7 +103,7 @@ pub fn find_shadowing(
         match find_definition(snapshot, service.protocol, &url) {
             // The SP may be missing from that definition's metadata, in which case the next
             // definition applies.
-            Ok(matched) if !serves_for_certain(matched, &url) => return None,
+            Ok(matched) if !is_certain_to_serve(matched, &url) => return None,
             Ok(matched) if matched.id != service.id => shadowing = Some(Arc::clone(matched)),
             _ => return None,
         }

@@ -213,17 +213,17 @@ pub fn for_client(
 ) -> DryRunResult {
     let account = user.as_ref().and_then(|user| user.account.clone());
     let definition = snapshot.client(client_id).cloned();
-    let subject = match (&definition, user) {
+    let tested_user = match (&definition, user) {
         (Some(service), Some(user)) => Some(evaluate_user(service, client_id, user, now)),
         _ => None,
     };
     let release = definition
         .as_ref()
         .zip(account)
-        .and_then(|(service, (subject, _))| {
+        .and_then(|(service, (tested_user, _))| {
             let (client, mut user) = (
                 service.oidc.as_ref()?,
-                without_oversized_attributes(&subject),
+                without_oversized_attributes(&tested_user),
             );
             // A dry run has the account's attributes, but not its id.
             user.login.account_id = AccountId::NotSupported;
@@ -250,9 +250,9 @@ pub fn for_client(
     DryRunResult {
         matching: definition.iter().cloned().collect(),
         definition: definition.ok_or(ServiceLookupError::NotRegistered),
-        user: subject.map(|subject| DryRunUserResult {
+        user: tested_user.map(|tested_user| DryRunUserResult {
             released: release,
-            ..subject
+            ..tested_user
         }),
         metadata_error: None,
     }
@@ -408,14 +408,12 @@ pub fn describe_release(release: &AttributeRelease) -> String {
     };
     let describe = |selection: &AttributeSelection| match selection {
         AttributeSelection::None => String::new(),
-        AttributeSelection::AllExcept(mapping) if mapping.is_empty() => {
-            "every attribute".to_owned()
+        AttributeSelection::AllExcept(names) if names.is_empty() => "every attribute".to_owned(),
+        AttributeSelection::AllExcept(names) => {
+            format!("every attribute but {}", names.join(", "))
         }
-        AttributeSelection::AllExcept(mapping) => {
-            format!("every attribute but {}", mapping.join(", "))
-        }
-        AttributeSelection::Allowed(mapping) => mapping.join(", "),
-        AttributeSelection::Encrypted(mapping) => format!("{}, encrypted", mapping.join(", ")),
+        AttributeSelection::Allowed(names) => names.join(", "),
+        AttributeSelection::Encrypted(names) => format!("{}, encrypted", names.join(", ")),
         AttributeSelection::Mapped(map) => describe_mapping(map),
         AttributeSelection::Linked(map) | AttributeSelection::Static(map) => keys(map),
         AttributeSelection::Pseudonym(name, _) => name.clone(),
@@ -434,8 +432,8 @@ pub fn describe_release(release: &AttributeRelease) -> String {
             format!("what its metadata requests of {}", allowed.join(", "))
         }
         AttributeSelection::Extracted(rules) => {
-            let mapping = rules.iter().map(|rule| rule.attribute.as_str());
-            mapping.collect::<Vec<_>>().join(", ")
+            let names = rules.iter().map(|rule| rule.attribute.as_str());
+            names.collect::<Vec<_>>().join(", ")
         }
     };
     let policies = release.policies.iter().map(|policy| {

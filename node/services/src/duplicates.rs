@@ -270,18 +270,18 @@ mod tests {
             check(&["1"], &[sp_identity("1", "https://b.edu/sp")]).len(),
             1
         );
-        let same = |keys: &[&str]| -> Vec<ServiceIdentity> {
+        let duplicates = |keys: &[&str]| -> Vec<ServiceIdentity> {
             let all = keys.iter().map(|key| sp_identity(key, "https://c.edu/sp"));
             all.collect()
         };
-        let all = [same(&["4", "5", "6"]), vec![second]].concat();
+        let all = [duplicates(&["4", "5", "6"]), vec![second]].concat();
         let errors = check(&["3", "4", "5", "6"], &all);
         assert_eq!(
             errors.len(),
             3,
             "all but one definition per SP are rejected: {errors:?}"
         );
-        let (old, changed) = (same(&["4", "5"]), HashSet::from(["5".to_owned()]));
+        let (old, changed) = (duplicates(&["4", "5"]), HashSet::from(["5".to_owned()]));
         assert_eq!(
             find_conflicts(&old, &changed, &old[1..]),
             none,
@@ -309,8 +309,8 @@ mod tests {
             .reserve(second)
             .and_then(|()| node_b.arbitrate(second))
             .unwrap();
-        let errors = node_a.arbitrate(second).unwrap_err().to_string();
-        assert!(errors.contains("Wiki (definition 1)"), "{errors}");
+        let error = node_a.arbitrate(second).unwrap_err().to_string();
+        assert!(error.contains("Wiki (definition 1)"), "{error}");
         node_b.arbitrate(first).unwrap();
         // Sequential requests: the first wins.
         let (node_a, node_b) = (

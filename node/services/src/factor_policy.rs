@@ -130,13 +130,13 @@ pub struct FactorPolicy {
     /// Limits the requirement to users with a matching attribute.
     pub trigger: Option<AttributeTrigger>,
     /// Exempts all users, even from the global rule.
-    pub bypassed: bool,
+    pub bypass_all: bool,
     /// Exempts users with a matching attribute.
     pub bypass: Option<AttributeTrigger>,
     /// Also exempts users who lack the attribute of `bypass`.
     pub bypass_if_missing: bool,
     /// Requires a new login, even if the session has the factor.
-    pub force: bool,
+    pub force_login: bool,
     /// A trusted browser does not replace the second factor.
     pub ignore_trusted_browser: bool,
     /// Requires MFA of every user who has enrolled a factor. Definitions cannot set this. It is
@@ -218,7 +218,7 @@ impl FactorPolicy {
             };
             applies(principal) && applies(&principal.without_origin(AttributeOrigin::Hook))
         };
-        if self.bypassed {
+        if self.bypass_all {
             return not_required(MfaReason::ServiceBypass);
         }
         if self.bypass.as_ref().is_some_and(is_exempt) {
@@ -260,8 +260,8 @@ pub fn is_satisfied(principal: &User, required: &[Factor], policy: &FactorPolicy
     if required.is_empty() {
         return true;
     }
-    let authentication = &principal.login;
-    let presented = authentication.factor_ids();
+    let login = &principal.login;
+    let presented = login.factor_ids();
     let was_presented = |id: &str| presented.iter().any(|other| other == id);
     let has_factor = |factor: &Factor| match factor {
         Factor::Duo if !policy.duo.ids.is_empty() => {
@@ -271,10 +271,9 @@ pub fn is_satisfied(principal: &User, required: &[Factor], policy: &FactorPolicy
     };
     let has_required = required.iter().any(has_factor)
         && !(policy.ignore_trusted_browser
-            && authentication.factor_proof() == Some(FactorProof::TrustedBrowser));
+            && login.factor_proof() == Some(FactorProof::TrustedBrowser));
     // Check the passkey separately, because a later factor replaces it in the login's factor ids.
-    let has_passkey =
-        required.contains(&Factor::SecurityKey) && authentication.has_current_passkey();
+    let has_passkey = required.contains(&Factor::SecurityKey) && login.has_current_passkey();
     has_required || has_passkey
 }
 
@@ -365,25 +364,25 @@ mod tests {
     #[test]
     fn triggers_and_bypasses_select_users() {
         let none = FactorPolicy::default();
-        let code = FactorPolicy {
+        let totp_only = FactorPolicy {
             factors: vec![Factor::Totp],
             ..FactorPolicy::default()
         };
-        let both_kinds = FactorPolicy {
+        let any_factor = FactorPolicy {
             factors: Factor::ALL.to_vec(),
             ..FactorPolicy::default()
         };
         let staff = FactorPolicy {
             trigger: Some(trigger("memberOf", "staff")),
-            ..code.clone()
+            ..totp_only.clone()
         };
         let guests = FactorPolicy {
             bypass: Some(trigger("memberOf", "guest")),
-            ..code.clone()
+            ..totp_only.clone()
         };
         let bypassed = FactorPolicy {
-            bypassed: true,
-            ..code.clone()
+            bypass_all: true,
+            ..totp_only.clone()
         };
         let lenient = FactorPolicy {
             bypass_if_missing: true,
@@ -393,11 +392,12 @@ mod tests {
             bypass_if_missing: true,
             ..staff.clone()
         };
-        let [requests_key, keys] = [&none, &both_kinds].map(|policy| FactorPolicy {
-            requested: vec![Factor::SecurityKey],
-            ..policy.clone()
-        });
-        let (a, b, c) = (
+        let [requests_key, any_factor_requesting_key] =
+            [&none, &any_factor].map(|policy| FactorPolicy {
+                requested: vec![Factor::SecurityKey],
+                ..policy.clone()
+            });
+        let (staff_user, guest_user, plain_user) = (
             user_with(&[("memberOf", "staff")]),
             user_with(&[("memberOf", "guest")]),
             user_with(&[]),
@@ -405,28 +405,28 @@ mod tests {
         let any = Factor::ALL.to_vec();
         let totp = vec![Factor::Totp];
         let key = vec![Factor::SecurityKey];
-        let requested = FactorPolicy {
+        let totp_requesting_key = FactorPolicy {
             requested: vec![Factor::SecurityKey],
-            ..code.clone()
+            ..totp_only.clone()
         };
         for (policy, user, required_globally, required) in [
-            (&code, &a, false, &totp),
-            (&staff, &a, false, &totp),
-            (&staff, &b, false, &vec![]),
-            (&staff, &c, false, &vec![]),
-            (&staff, &c, true, &any),
-            (&guests, &b, true, &vec![]),
-            (&guests, &a, false, &totp),
-            (&bypassed, &a, true, &vec![]),
-            (&none, &a, false, &vec![]),
-            (&none, &a, true, &any),
-            (&lenient, &a, false, &totp),
-            (&lenient, &c, true, &vec![]),
-            (&staff_lenient, &c, true, &any),
-            (&requests_key, &a, false, &key),
-            (&requests_key, &a, true, &key),
-            (&keys, &a, false, &key),
-            (&requested, &a, false, &totp),
+            (&totp_only, &staff_user, false, &totp),
+            (&staff, &staff_user, false, &totp),
+            (&staff, &guest_user, false, &vec![]),
+            (&staff, &plain_user, false, &vec![]),
+            (&staff, &plain_user, true, &any),
+            (&guests, &guest_user, true, &vec![]),
+            (&guests, &staff_user, false, &totp),
+            (&bypassed, &staff_user, true, &vec![]),
+            (&none, &staff_user, false, &vec![]),
+            (&none, &staff_user, true, &any),
+            (&lenient, &staff_user, false, &totp),
+            (&lenient, &plain_user, true, &vec![]),
+            (&staff_lenient, &plain_user, true, &any),
+            (&requests_key, &staff_user, false, &key),
+            (&requests_key, &staff_user, true, &key),
+            (&any_factor_requesting_key, &staff_user, false, &key),
+            (&totp_requesting_key, &staff_user, false, &totp),
         ] {
             assert_eq!(
                 &policy.required_factors(user, required_globally),
@@ -438,7 +438,7 @@ mod tests {
 
     #[test]
     fn asserted_factors_never_weaken_policy() {
-        let (key, code) = (vec![Factor::SecurityKey], vec![Factor::Totp]);
+        let (key, totp) = (vec![Factor::SecurityKey], vec![Factor::Totp]);
         let policy_with = |factors: &[Factor]| FactorPolicy {
             factors: factors.to_vec(),
             trigger: Some(trigger("memberOf", "staff")),
@@ -449,12 +449,12 @@ mod tests {
         for (configured, asserted, user, required) in [
             (&key, &Factor::ALL[..], &staff, &key),
             (&key, &Factor::ALL[..], &student, &Factor::ALL.to_vec()),
-            (&key, &code[..], &staff, &key),
-            (&key, &code[..], &student, &code),
-            (&vec![], &code[..], &staff, &code),
+            (&key, &totp[..], &staff, &key),
+            (&key, &totp[..], &student, &totp),
+            (&vec![], &totp[..], &staff, &totp),
             (
                 &key,
-                &code[..],
+                &totp[..],
                 &user_with(&[("memberOf", "guest")]),
                 &vec![],
             ),
@@ -467,8 +467,8 @@ mod tests {
             );
         }
         let trusted = user_with(&[(CONTEXT, "mfa-gauth"), (TRUSTED_BROWSER, "true")]);
-        let policy = FactorPolicy::default().with_asserted_factors(&code);
-        assert!(!is_satisfied(&trusted, &code, &policy));
+        let policy = FactorPolicy::default().with_asserted_factors(&totp);
+        assert!(!is_satisfied(&trusted, &totp, &policy));
     }
 
     #[test]

@@ -108,11 +108,11 @@ impl ServiceGenerations {
         let Some(GenerationObserver { now, enabled }) = observer.as_mut() else {
             return;
         };
-        let mut present = BTreeMap::new();
+        let mut disabled_by_id = BTreeMap::new();
         for service in definitions.services {
-            *present.entry(service.id).or_insert(false) |= is_disabled(service);
+            *disabled_by_id.entry(service.id).or_insert(false) |= is_disabled(service);
         }
-        let has_ended = |id: &i64, file: &mut Option<PathBuf>| match present.get(id) {
+        let has_ended = |id: &i64, file: &mut Option<PathBuf>| match disabled_by_id.get(id) {
             Some(is_disabled) => *is_disabled,
             None => {
                 !(definitions.has_unreadable && file.as_ref().is_some_and(|file| file.exists()))

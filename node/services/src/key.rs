@@ -79,10 +79,10 @@ mod tests {
         for file in [der.as_slice(), pem.as_bytes()] {
             let key = ServicePublicKey::parse(file).unwrap();
             assert_eq!(format!("{key:?}"), "ServicePublicKey(RSA, 2048 bits)");
-            let text = STANDARD.decode(key.encrypt("Zoë").unwrap()).unwrap();
+            let ciphertext = STANDARD.decode(key.encrypt("Zoë").unwrap()).unwrap();
             let mut out = vec![0; private_key.min_output_size()];
             assert_eq!(
-                private_key.decrypt(&text, &mut out).unwrap(),
+                private_key.decrypt(&ciphertext, &mut out).unwrap(),
                 "Zoë".as_bytes()
             );
             assert_eq!(key.encrypt(&"x".repeat(246)), None);

@@ -394,11 +394,11 @@ fn restrict_to_account(claims: &mut Claims, trusted: &Claims) {
         Some(name) => claims.insert(PREFERRED_USERNAME.to_owned(), name.clone()),
         None => claims.remove(PREFERRED_USERNAME),
     };
-    for (value, flag) in [
+    for (claim, flag) in [
         ("email", EMAIL_VERIFIED),
         ("phone_number", "phone_number_verified"),
     ] {
-        if claims.get(value) == trusted.get(value) {
+        if claims.get(claim) == trusted.get(claim) {
             match trusted.get(flag) {
                 Some(is_verified) => claims.insert(flag.to_owned(), is_verified.clone()),
                 None => claims.remove(flag),

@@ -86,7 +86,7 @@ pub(super) fn have_same_rules(first: &RegisteredService, second: &RegisteredServ
 fn probe_urls(url: &str) -> Vec<String> {
     let after_scheme = url.find("://").map_or(0, |offset| offset + 3);
     let (scheme, rest) = url.split_at(after_scheme);
-    let (authority, after) = rest.split_at(authority_end(rest));
+    let (authority, path_and_query) = rest.split_at(authority_end(rest));
     let labels: Vec<&str> = authority.splitn(MAX_LABELS, '.').collect();
     let mut probes: Vec<String> = (1..=labels.len())
         .map(|replaced| {
@@ -98,10 +98,12 @@ fn probe_urls(url: &str) -> Vec<String> {
             };
             let mut host = vec![PROBE_LABEL];
             host.extend(kept);
-            format!("{scheme}{}{port}{after}", host.join("."))
+            format!("{scheme}{}{port}{path_and_query}", host.join("."))
         })
         .collect();
-    let folder = after.get(..path_end(after)).unwrap_or_default();
+    let folder = path_and_query
+        .get(..path_end(path_and_query))
+        .unwrap_or_default();
     let folder = folder.rsplit_once('/').map_or("", |(folder, _)| folder);
     for path in [
         "/",
@@ -136,20 +138,20 @@ fn unnormalized_spans(url: &str) -> Vec<UnnormalizedSpan> {
     let Some((scheme, rest)) = url.split_once("://") else {
         return spans;
     };
-    let authority = scheme.len() + 3 + authority_end(rest);
+    let path_start = scheme.len() + 3 + authority_end(rest);
     for (port_scheme, port, other_port) in [("https", ":443", ":444"), ("http", ":80", ":81")] {
-        let before = url.get(..authority).unwrap_or_default();
+        let before = url.get(..path_start).unwrap_or_default();
         if scheme.eq_ignore_ascii_case(port_scheme) && before.ends_with(port) {
             spans.push(UnnormalizedSpan {
-                start: authority - port.len(),
-                end: authority,
+                start: path_start - port.len(),
+                end: path_start,
                 probe: other_port.to_owned(),
                 normalized: Some(String::new()),
             });
         }
     }
-    let end = authority + path_end(url.get(authority..).unwrap_or_default());
-    let mut offset = authority;
+    let end = path_start + path_end(url.get(path_start..).unwrap_or_default());
+    let mut offset = path_start;
     while offset < end && spans.len() <= MAX_SPANS {
         let rest = url.get(offset..end).unwrap_or_default();
         let slashes = rest.len() - rest.trim_start_matches('/').len();

@@ -51,12 +51,12 @@ mod tests {
 
     #[test]
     fn policy_restricts_callback_urls() {
-        let pgt = "https://app.edu/pgt";
+        let callback_url = "https://app.edu/pgt";
         for (policy, url, allowed) in [
-            ("RefuseRegisteredServiceProxyPolicy\"", pgt, false),
+            ("RefuseRegisteredServiceProxyPolicy\"", callback_url, false),
             (
                 "Regex\", \"pattern\": \"^https://APP\\\\.edu/pgt$\"",
-                pgt,
+                callback_url,
                 true,
             ),
             (
@@ -69,11 +69,11 @@ mod tests {
                 "https://app.evil/pgt",
                 true,
             ),
-            ("Regex\", \"useServiceId\": true", pgt, true),
+            ("Regex\", \"useServiceId\": true", callback_url, true),
             ("Regex\", \"useServiceId\": true", "https://b.edu/", false),
             (
                 "Regex\", \"pattern\": \"https://app.edu/pgt\", \"exactMatch\": true",
-                pgt,
+                callback_url,
                 true,
             ),
             (
@@ -96,7 +96,8 @@ mod tests {
             warnings.iter().any(|w| w.key == "proxyPolicy.pattern"),
             "{warnings:?}"
         );
-        let rest = "\"proxyPolicy\": {\"@class\": \"PRestfulRegisteredServiceProxyPolicy\"}";
-        assert!(parse_with(rest).0.is_none());
+        let restful_policy =
+            "\"proxyPolicy\": {\"@class\": \"PRestfulRegisteredServiceProxyPolicy\"}";
+        assert!(parse_with(restful_policy).0.is_none());
     }
 }

@@ -133,7 +133,9 @@ impl<'a> AttributeCondition<'a> {
             Truth::False if !is_reserved(self.attribute) => user
                 .attributes
                 .find_unknown(self.attribute)
-                .map_or(Truth::False, |unknown| self.stored_result(&unknown.results)),
+                .map_or(Truth::False, |unknown| {
+                    self.stored_result(&unknown.condition_results)
+                }),
             result => result,
         }
     }
@@ -268,7 +270,7 @@ pub fn fit_into_session<'a>(
         }
     }
     let mut unknown = Vec::new();
-    for (attribute, results) in oversized.into_iter().zip(results) {
+    for (attribute, condition_results) in oversized.into_iter().zip(results) {
         // Log reference: logins/large-attribute | An attribute is too large | Remove it from `attributes`
         tracing::warn!(
             person = user.name.as_str(),
@@ -278,7 +280,7 @@ pub fn fit_into_session<'a>(
         unknown.push(UnknownAttribute {
             name: attribute,
             cause: UnknownCause::TooLarge,
-            results,
+            condition_results,
         });
     }
     user.attributes.replace_with_unknown(unknown);
@@ -326,17 +328,18 @@ mod tests {
 
     #[test]
     fn conditions_survive_removal_of_oversized_attribute() {
-        let [last, none, later] = ["=group-4999,", "=guests,", "=group-1,"].map(pattern);
-        let [last, none, later] =
-            [&last, &none, &later].map(|pattern| AttributeCondition::matches("MEMBEROF", pattern));
+        let [matching, not_matching, added_later] =
+            ["=group-4999,", "=guests,", "=group-1,"].map(pattern);
+        let [matching, not_matching, added_later] = [&matching, &not_matching, &added_later]
+            .map(|pattern| AttributeCondition::matches("MEMBEROF", pattern));
         let mut jane = user_with_groups(5_000);
-        fit_into_session(&mut jane, [last, none, last].into_iter());
+        fit_into_session(&mut jane, [matching, not_matching, matching].into_iter());
         assert!(
             attributes::get(&jane.attributes, "memberOf").is_none()
                 && attributes::get(&jane.attributes, "mail").is_some()
         );
         assert_eq!(
-            [last, none, later].map(|condition| condition.evaluate(&jane)),
+            [matching, not_matching, added_later].map(|condition| condition.evaluate(&jane)),
             [Truth::True, Truth::False, Truth::Unknown]
         );
     }

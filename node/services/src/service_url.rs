@@ -159,7 +159,7 @@ impl ServiceUrl {
             url.push('=');
             url.extend(percent_encoding::utf8_percent_encode(
                 value,
-                &percent::RESERVED,
+                &percent::ENCODE_SET,
             ));
             separator = '&';
         }

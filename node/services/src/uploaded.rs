@@ -232,7 +232,7 @@ pub fn requested_attributes(provider: &ServiceProvider) -> (Vec<String>, bool) {
     let requests = provider.requested_attributes.iter();
     let short = requests.map(|request| {
         match (
-            attribute_names::short_name(&request.name),
+            attribute_names::to_friendly_name(&request.name),
             &request.friendly_name,
         ) {
             (unknown, Some(friendly)) if unknown.starts_with("urn:") => friendly.clone(),
@@ -358,10 +358,10 @@ mod tests {
         let now = "2026-12-21T00:00:00Z".parse().unwrap();
         let text = entity("https://a.edu/sp", "", SP_DESCRIPTOR);
         let provider = parse(&text, now).unwrap();
-        let service = |id: u64, metadata: bool| {
+        let service = |id: u64, embeds_metadata: bool| {
             let mut document = new_definition(id);
             document["name"] = json!("A");
-            if metadata {
+            if embeds_metadata {
                 embed_metadata(&mut document, &provider, &text)
             } else {
                 document["serviceId"] = json!(".+");

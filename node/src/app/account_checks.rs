@@ -187,12 +187,12 @@ async fn watch_directory(
     handle: ReplicationHandle,
     problems: SourceProblems,
 ) {
-    let (connection, accounts) = (problems.new_slot(), problems.new_slot());
+    let (connection_problem, accounts_problem) = (problems.new_slot(), problems.new_slot());
     // Run both concurrently, because a directory may find individual users but refuse the probe's
     // wildcard search.
     tokio::join!(
-        connection.wait_until_usable(&directory),
-        poll_directory(&directory, &admin, &handle, &accounts)
+        connection_problem.wait_until_usable(&directory),
+        poll_directory(&directory, &admin, &handle, &accounts_problem)
     );
 }
 

@@ -24,13 +24,13 @@ use castor_upstream::rest::RestAuthenticator;
 /// The active authentication handlers and attribute sources. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct AccountSources {
-    users: Arc<FileAuthenticator>,
+    users_file: Arc<FileAuthenticator>,
     databases: Vec<Arc<SqlAuthenticator>>,
     rest: Option<Arc<RestAuthenticator>>,
     /// The users file, the databases, the directories and the REST service.
     pub(super) handlers: ReloadableList<dyn Authenticator>,
     pub(super) directories: ReloadableList<LdapAuthenticator>,
-    pub(super) sources: ReloadableList<AttributeResolver>,
+    pub(super) attribute_sources: ReloadableList<AttributeResolver>,
     opened: Arc<Mutex<OpenSources>>,
     metrics: Registry,
 }
@@ -39,7 +39,7 @@ pub struct AccountSources {
 #[derive(Debug)]
 struct OpenSources {
     directories: Vec<Configured<DirectoryConfig, LdapAuthenticator>>,
-    sources: Vec<Configured<AttributeSource, AttributeResolver>>,
+    attribute_sources: Vec<Configured<AttributeSource, AttributeResolver>>,
 }
 
 #[derive(Debug)]
@@ -59,8 +59,9 @@ impl<S: Clone + PartialEq, T> Configured<S, T> {
     ) -> Result<Self, E> {
         let files_digest = fingerprint(files);
         let mut previous = previous.iter();
-        let unchanged =
-            previous.find(|item| item.settings == *settings && item.files_digest == files_digest);
+        let unchanged = previous.find(|configured| {
+            configured.settings == *settings && configured.files_digest == files_digest
+        });
         Ok(Self {
             settings: settings.clone(),
             files_digest,
@@ -113,7 +114,7 @@ impl AccountSources {
             files_digest: fingerprint(&directory_files(settings)),
             instance: Arc::clone(instance),
         });
-        let sources = authn.attributes.0.iter().zip(&inputs.sources);
+        let sources = authn.attributes.0.iter().zip(&inputs.attribute_sources);
         let sources = sources.map(|(settings, instance)| Configured {
             settings: settings.clone(),
             files_digest: fingerprint(&source_files(settings)),
@@ -126,12 +127,12 @@ impl AccountSources {
                 .map_err(|error| AppError::Configuration(vec![error.to_string()]))?,
             handlers: Vec::new().into(),
             directories: inputs.directories.clone().into(),
-            sources: inputs.sources.clone().into(),
+            attribute_sources: inputs.attribute_sources.clone().into(),
             opened: Arc::new(Mutex::new(OpenSources {
                 directories: directories.collect(),
-                sources: sources.collect(),
+                attribute_sources: sources.collect(),
             })),
-            users: Arc::clone(&inputs.users),
+            users_file: Arc::clone(&inputs.users),
             metrics: metrics.clone(),
         };
         this.set_handlers(&inputs.directories);
@@ -139,11 +140,15 @@ impl AccountSources {
     }
 
     fn set_handlers(&self, directories: &[Arc<LdapAuthenticator>]) {
-        let mut handlers: Vec<Arc<dyn Authenticator>> = vec![Arc::clone(&self.users) as _];
-        handlers.extend(self.databases.iter().map(|item| Arc::clone(item) as _));
-        handlers.extend(directories.iter().map(|item| Arc::clone(item) as _));
-        handlers.extend(self.rest.iter().map(|item| Arc::clone(item) as _));
-        self.users.set_later_handlers(handlers.len() > 1);
+        let mut handlers: Vec<Arc<dyn Authenticator>> = vec![Arc::clone(&self.users_file) as _];
+        handlers.extend(
+            self.databases
+                .iter()
+                .map(|handler| Arc::clone(handler) as _),
+        );
+        handlers.extend(directories.iter().map(|handler| Arc::clone(handler) as _));
+        handlers.extend(self.rest.iter().map(|handler| Arc::clone(handler) as _));
+        self.users_file.set_later_handlers(handlers.len() > 1);
         self.handlers.replace(handlers);
     }
 
@@ -168,32 +173,40 @@ impl AccountSources {
         probe_new_directories(&opened.directories, &directories)?;
         let sources = authn.attributes.0.iter().map(|settings| {
             let files = source_files(settings);
-            Configured::reuse_or_open(&opened.sources, settings, &files, AttributeResolver::open)
+            Configured::reuse_or_open(
+                &opened.attribute_sources,
+                settings,
+                &files,
+                AttributeResolver::open,
+            )
         });
-        let sources: Vec<_> = sources.collect::<Result<_, _>>()?;
+        let attribute_sources: Vec<_> = sources.collect::<Result<_, _>>()?;
         let old = std::mem::replace(
             &mut *opened,
             OpenSources {
                 directories,
-                sources,
+                attribute_sources,
             },
         );
         let list = |opened: &OpenSources| -> (Vec<_>, Vec<_>) {
             let directories = opened
                 .directories
                 .iter()
-                .map(|item| Arc::clone(&item.instance));
-            let sources = opened.sources.iter().map(|item| Arc::clone(&item.instance));
+                .map(|entry| Arc::clone(&entry.instance));
+            let sources = opened
+                .attribute_sources
+                .iter()
+                .map(|entry| Arc::clone(&entry.instance));
             (directories.collect(), sources.collect())
         };
         let (old, current) = (list(&old), list(&opened));
         self.update_metrics(&old, &current);
         let (directories, sources) = current;
-        let kept = sources.iter().filter(|item| contains(&old.1, item));
+        let kept = sources.iter().filter(|entry| contains(&old.1, entry));
         let failures = kept.filter_map(|source| source.file()?.reload().err());
         let errors: Vec<_> = failures.collect();
         if !same_instances(&old.1, &sources) {
-            self.sources.replace(sources);
+            self.attribute_sources.replace(sources);
         }
         if !same_instances(&old.0, &directories) {
             self.set_handlers(&directories);
@@ -211,10 +224,10 @@ impl AccountSources {
     fn update_metrics(&self, old: &SourceLists, current: &SourceLists) {
         let removed = metrics_only_in(old, current).into_iter();
         let added = metrics_only_in(current, old).into_iter();
-        let changed = removed
-            .map(|item| self.metrics.unregister(item))
-            .chain(added.map(|item| self.metrics.register(item)));
-        for error in changed.filter_map(Result::err) {
+        let results = removed
+            .map(|collector| self.metrics.unregister(collector))
+            .chain(added.map(|collector| self.metrics.register(collector)));
+        for error in results.filter_map(Result::err) {
             tracing::warn!(%error, "some connections do not appear in the metrics");
         }
     }
@@ -228,9 +241,9 @@ fn probe_new_directories(
     if current.is_empty() && !old.is_empty() {
         return Err(SourceReloadError::NoDirectories);
     }
-    let is_new = |item: &&Configured<_, _>| {
+    let is_new = |candidate: &&Configured<_, _>| {
         !old.iter()
-            .any(|other| Arc::ptr_eq(&item.instance, &other.instance))
+            .any(|other| Arc::ptr_eq(&candidate.instance, &other.instance))
     };
     let runtime = tokio::runtime::Handle::current();
     for directory in current.iter().filter(is_new) {
@@ -252,11 +265,17 @@ fn same_instances<T>(left: &[Arc<T>], right: &[Arc<T>]) -> bool {
 
 /// Returns the metrics of the sources that are in `lists` but not in `excluded`.
 fn metrics_only_in(lists: &SourceLists, excluded: &SourceLists) -> Vec<Box<dyn Collector>> {
-    let directories = lists.0.iter().filter(|item| !contains(&excluded.0, item));
-    let sources = lists.1.iter().filter(|item| !contains(&excluded.1, item));
-    let directories = directories.flat_map(|item| item.metrics());
+    let directories = lists
+        .0
+        .iter()
+        .filter(|source| !contains(&excluded.0, source));
+    let sources = lists
+        .1
+        .iter()
+        .filter(|source| !contains(&excluded.1, source));
+    let directories = directories.flat_map(|source| source.metrics());
     directories
-        .chain(sources.flat_map(|item| item.metrics()))
+        .chain(sources.flat_map(|source| source.metrics()))
         .collect()
 }
 
@@ -273,12 +292,12 @@ fn directory_files(directory: &DirectoryConfig) -> Vec<PathBuf> {
 /// Returns the files that a source reads when it is opened. An attribute file is reloaded
 /// separately.
 fn source_files(source: &AttributeSource) -> Vec<PathBuf> {
-    let secrets = [&source.ca_file, &source.password_file];
+    let files = [&source.ca_file, &source.password_file];
     let directory = source
         .ldap
         .iter()
         .flat_map(|directory| directory_files(directory));
-    secrets
+    files
         .into_iter()
         .flatten()
         .cloned()

@@ -21,7 +21,7 @@ use castor_util::clock;
 #[derive(Debug)]
 pub struct Assembly {
     /// The shared components.
-    pub shared: NodeComponents,
+    pub components: NodeComponents,
     /// The router of each listener.
     pub routers: Routers,
     /// Applies the changes that need no restart.
@@ -35,21 +35,21 @@ impl Assembly {
     ///
     /// Fails if a metric is already registered.
     pub fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
-        let shared = NodeComponents::new(inputs, base)?;
-        if shared.documents.is_some() {
+        let components = NodeComponents::new(inputs, base)?;
+        if components.documents.is_some() {
             let folder = &inputs.loaded.config.node.state_folder;
-            shared.missing_entries.persist_in(folder);
+            components.missing_entries.persist_in(folder);
         } else {
-            let tickets = shared.tickets.clone();
+            let tickets = components.tickets.clone();
             inputs
                 .services
                 .registry()
                 .watch_generations(move || tickets.now());
         }
         Ok(Self {
-            reloader: Arc::new(reloads::build_reloader(inputs, &shared)),
-            routers: Routers::build(inputs, &shared)?,
-            shared,
+            reloader: Arc::new(reloads::build_reloader(inputs, &components)),
+            routers: Routers::build(inputs, &components)?,
+            components,
         })
     }
 
@@ -57,65 +57,65 @@ impl Assembly {
     /// session restore, document updates and capacity recording.
     pub fn start_tasks(&self, inputs: &NodeInputs) -> Vec<JoinHandle<()>> {
         let Self {
-            shared,
+            components,
             routers,
             reloader,
         } = self;
-        let votes = start_voting(shared);
-        let (handle, operators) = (&shared.handle, &routers.operators);
+        let voter_tasks = start_voting(components);
+        let (handle, operators) = (&components.handle, &routers.operators);
         let account_checks = self.start_account_checks(inputs);
-        let doctor = tokio::spawn(shared.doctor.clone().run_publisher());
-        let restore = tokio::spawn(shared.snapshots.clone().restore());
-        let saml = IdpRefresher::new(shared, inputs.services.registry());
+        let doctor = tokio::spawn(components.doctor.clone().run_publisher());
+        let restore = tokio::spawn(components.snapshots.clone().restore());
+        let saml = IdpRefresher::new(components, inputs.services.registry());
         let refresh = tokio::spawn(saml.clone().run());
-        let documents = shared.documents.clone().into_iter();
+        let documents = components.documents.clone().into_iter();
         let documents = documents.map(|documents| {
             tokio::spawn(documents::apply_changes(
                 documents,
-                shared.config.clone(),
+                components.config.clone(),
                 handle.clone(),
                 Arc::clone(reloader),
                 saml.clone(),
                 inputs.services.registry(),
             ))
         });
-        let generations = shared.documents.clone().map(|documents| {
+        let generations = components.documents.clone().map(|documents| {
             tokio::spawn(generations::run(
                 documents,
                 inputs.services.registry(),
-                shared.rng.clone(),
+                components.rng.clone(),
             ))
         });
-        let tickets = shared.tickets.clone();
-        let now = move || clock::timestamp(tickets.date_now());
+        let tickets = components.tickets.clone();
+        let now = move || clock::timestamp(tickets.wall_now());
         let upstreams = tokio::spawn(
-            shared
+            components
                 .upstreams
                 .clone()
-                .run_refresh_loop(shared.outbound.clone(), now),
+                .run_refresh_loop(components.outbound.clone(), now),
         );
         let tasks = [doctor, restore, refresh, upstreams];
-        let peaks = shared
+        let peak_recording = components
             .recorder
             .clone()
             .map(|recorder| tokio::spawn(recorder.run()));
-        let advice = tokio::spawn(run_capacity_updates(operators.clone()));
+        let capacity_updates = tokio::spawn(run_capacity_updates(operators.clone()));
         documents
             .chain(tasks)
             .chain(account_checks)
             .chain(generations)
-            .chain(peaks)
-            .chain(votes)
-            .chain([advice])
+            .chain(peak_recording)
+            .chain(voter_tasks)
+            .chain([capacity_updates])
             .collect()
     }
 
     /// Starts the tasks that end the sessions of disabled and removed users.
     fn start_account_checks(&self, inputs: &NodeInputs) -> Vec<JoinHandle<()>> {
-        let (shared, routers) = (&self.shared, &self.routers);
-        let (handle, operators) = (&shared.handle, &routers.operators);
-        let changes = shared.accounts.directories.subscribe();
-        let problems = directories::SourceProblems::new(&shared.metrics.degraded);
+        let (components, routers) = (&self.components, &self.routers);
+        let (handle, operators) = (&components.handle, &routers.operators);
+        let changes = components.accounts.directories.subscribe();
+        let problems = directories::SourceProblems::new(&components.metrics.degraded);
         let database_checks =
             account_checks::spawn_database_checks(&inputs.databases, operators, handle, &problems);
         let directory_checks = account_checks::spawn_directory_checks(
@@ -137,19 +137,19 @@ impl Assembly {
 }
 
 /// Starts handling peer queries, and spawns the voter tasks.
-fn start_voting(shared: &NodeComponents) -> Vec<JoinHandle<()>> {
-    let Some(queries) = shared.queries.clone() else {
+fn start_voting(components: &NodeComponents) -> Vec<JoinHandle<()>> {
+    let Some(queries) = components.queries.clone() else {
         return Vec::new();
     };
-    vote_recovery::register_handler(&queries, &shared.handle);
-    castor_cluster::leave::register_handlers(&queries, &shared.handle);
+    vote_recovery::register_handler(&queries, &components.handle);
+    castor_cluster::leave::register_handlers(&queries, &components.handle);
     queries.start();
     let mut tasks = vec![tokio::spawn(vote_recovery::run(
         queries,
-        shared.handle.clone(),
+        components.handle.clone(),
     ))];
     tasks.extend(
-        shared
+        components
             .voters
             .clone()
             .map(|voters| tokio::spawn(voters.run())),

@@ -82,7 +82,7 @@ pub struct NodeComponents {
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
     /// The delays between attempts to send an email.
-    pub mail_pauses: &'static [Duration],
+    pub mail_retry_delays: &'static [Duration],
 }
 
 /// The components that the caller provides.
@@ -107,7 +107,7 @@ pub struct BaseComponents {
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
     /// The delays between attempts to send an email.
-    pub mail_pauses: &'static [Duration],
+    pub mail_retry_delays: &'static [Duration],
 }
 
 impl NodeComponents {
@@ -119,7 +119,7 @@ impl NodeComponents {
     pub(super) fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
         let BaseComponents {
             handle,
-            network,
+            network: fetcher,
             stored,
             audit,
             metrics,
@@ -127,7 +127,7 @@ impl NodeComponents {
             ..
         } = base;
         let started = stored.map(|stored| {
-            documents::start(stored, &handle, network.as_ref(), inputs, &rng, &metrics)
+            documents::start(stored, &handle, fetcher.as_ref(), inputs, &rng, &metrics)
         });
         let (queries, documents) = started.transpose()?.unzip();
         let (users, services) = (&inputs.users, &inputs.services);
@@ -137,10 +137,10 @@ impl NodeComponents {
         }
         let registry = metrics.registry();
         let upstreams = Upstreams::new(inputs.upstreams.clone(), registry);
-        let counters = OutboundMetrics::register(registry)?;
-        let outbound = OutboundClient::new(live.clone(), inputs.trust.clone(), counters);
-        let limit = SessionLimitMetrics::register(registry)?;
-        let tickets = Tickets::new(handle.clone(), live.clone()).with_metrics(limit);
+        let outbound_metrics = OutboundMetrics::register(registry)?;
+        let outbound = OutboundClient::new(live.clone(), inputs.trust.clone(), outbound_metrics);
+        let limit_metrics = SessionLimitMetrics::register(registry)?;
+        let tickets = Tickets::new(handle.clone(), live.clone()).with_metrics(limit_metrics);
         let saml = build_saml_idp(
             documents.as_ref(),
             queries.as_ref(),
@@ -159,10 +159,10 @@ impl NodeComponents {
             builders: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
         let deps = key_manager_deps(&handle, &live, &rng, documents.as_ref());
-        let record = |_| open_recorder(inputs, &live, &audit, &handle, &metrics);
+        let build_recorder = |_| open_recorder(inputs, &live, &audit, &handle, &metrics);
         Ok(Self {
             voters: open_voters(base.voter_file, documents.as_ref(), &live),
-            recorder: documents.as_ref().map(record).transpose()?,
+            recorder: documents.as_ref().map(build_recorder).transpose()?,
             keys: KeyManager::start(inputs.keys.clone(), deps, registry)?,
             snapshots: SessionSnapshots::new(&live.load(), handle.clone(), rng.clone()),
             accounts: AccountSources::new(inputs, &outbound, registry)?,
@@ -170,7 +170,7 @@ impl NodeComponents {
             doctor: build_doctor(&live, queries.as_ref(), inputs, &handle, &metrics),
             config: live,
             handle,
-            network,
+            network: fetcher,
             tls: inputs.tls.as_ref().map(TlsAcceptor::new),
             tickets,
             audit,
@@ -185,7 +185,7 @@ impl NodeComponents {
             queries,
             metrics,
             logging: base.logging,
-            mail_pauses: base.mail_pauses,
+            mail_retry_delays: base.mail_retry_delays,
         })
     }
 }
@@ -239,8 +239,8 @@ fn open_recorder(
     metrics: &Metrics,
 ) -> Result<PeakRecorder, AppError> {
     let deps = capacity::PeakRecorderParts {
-        handle: handle.clone(),
-        live: live.clone(),
+        replication: handle.clone(),
+        config: live.clone(),
         audit: audit.clone(),
         password_cpu: inputs.users.hash_time().clone(),
     };

@@ -56,7 +56,7 @@ async fn watch_removed_users(
     users: &Arc<FileAuthenticator>,
 ) {
     // Read again for each attempt, because a user may be back in the file.
-    let select = || {
+    let build_filter = || {
         let names = Some(users.deprovisioned_users()).filter(|names| !names.is_empty())?;
         Some(SessionFilter {
             users: Some(Arc::new(names)),
@@ -65,14 +65,14 @@ async fn watch_removed_users(
     };
     loop {
         users.wait_for_deprovisioning().await;
-        end_sessions(admin, users, select).await;
+        end_sessions(admin, users, build_filter).await;
         let mut delays = RECHECK_DELAYS.iter();
         while let Some(delay) = delays.next() {
             tokio::select! {
                 () = users.wait_for_deprovisioning() => delays = RECHECK_DELAYS.iter(),
                 () = sleep(*delay) => {}
             }
-            end_sessions(admin, users, select).await;
+            end_sessions(admin, users, build_filter).await;
         }
         remove_passkeys(factors, users).await;
         let users = Arc::clone(users);
@@ -90,7 +90,7 @@ async fn watch_reassigned_names(
     users: &FileAuthenticator,
     handle: &ReplicationHandle,
 ) {
-    let select = || {
+    let build_filter = || {
         let owners = Some(find_old_owners(handle, users)).filter(|owners| !owners.is_empty())?;
         Some(SessionFilter {
             accounts: Some(Arc::new(owners)),
@@ -99,9 +99,9 @@ async fn watch_reassigned_names(
     };
     loop {
         users.wait_for_reload().await;
-        end_sessions(admin, users, select).await;
+        end_sessions(admin, users, build_filter).await;
         sleep(RECHECK_DELAYS[0]).await;
-        end_sessions(admin, users, select).await;
+        end_sessions(admin, users, build_filter).await;
     }
 }
 
@@ -147,7 +147,7 @@ async fn remove_passkeys(factors: Option<&MfaManager>, users: &FileAuthenticator
 async fn end_sessions(
     admin: &Admin,
     users: &FileAuthenticator,
-    select: impl Fn() -> Option<SessionFilter>,
+    build_filter: impl Fn() -> Option<SessionFilter>,
 ) {
     let actor = Actor {
         name: "users file".to_owned(),
@@ -155,7 +155,7 @@ async fn end_sessions(
         client: None,
     };
     let mut ended = 0;
-    while let Some(selected) = select() {
+    while let Some(selected) = build_filter() {
         let filter = SessionFilter {
             handler: Some(users.name().to_owned()),
             limit: Some(MAX_SESSION_LIMIT),

@@ -196,9 +196,9 @@ pub(super) mod tests {
             assert!(message().contains(part), "{}", message());
         }
         let credential = PasswordCredential::new("ada", "secret").unwrap();
-        let verdict = directory.authenticate(&credential).await;
-        let HandlerOutcome::Unavailable(reason) = verdict else {
-            panic!("{verdict:?}")
+        let outcome = directory.authenticate(&credential).await;
+        let HandlerOutcome::Unavailable(reason) = outcome else {
+            panic!("{outcome:?}")
         };
         assert!(reason.contains("code 32"), "{reason}");
         let failures = directory
@@ -231,10 +231,10 @@ pub(super) mod tests {
         slot.set(directory.probe().await.err().map(|error| error.to_string()));
         assert_eq!(gauge.get(), 1);
         let credential = PasswordCredential::new("ada", "secret").unwrap();
-        let verdict = directory.authenticate(&credential).await;
+        let outcome = directory.authenticate(&credential).await;
         assert!(
-            matches!(verdict, HandlerOutcome::Accepted(..)),
-            "{verdict:?}"
+            matches!(outcome, HandlerOutcome::Accepted(..)),
+            "{outcome:?}"
         );
         slot.wait_until_usable(&directory).await;
         assert_eq!(gauge.get(), 0);

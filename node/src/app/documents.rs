@@ -123,13 +123,13 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
 pub(super) fn start(
     stored: LocalDocuments,
     handle: &ReplicationHandle,
-    present: Option<&Arc<NetworkHandle>>,
+    network: Option<&Arc<NetworkHandle>>,
     inputs: &NodeInputs,
     rng: &Rng,
     metrics: &Metrics,
 ) -> Result<(PeerQueries, Documents), AppError> {
     handle.block_readiness(true);
-    let queries = PeerQueries::new(handle.clone(), present.cloned());
+    let queries = PeerQueries::new(handle.clone(), network.cloned());
     let services = Arc::clone(&inputs.services);
     let deps = DocumentsDeps {
         stored,
@@ -162,10 +162,11 @@ pub(super) fn register_validators(
     web: &Arc<Web>,
 ) {
     let folder = Arc::clone(services);
-    let definitions = move |changes: &[DocumentChange]| validate_definitions(&folder, changes);
-    documents.set_validator(SERVICE, Arc::new(definitions));
+    let service_validator =
+        move |changes: &[DocumentChange]| validate_definitions(&folder, changes);
+    documents.set_validator(SERVICE, Arc::new(service_validator));
     let (live, web) = (live.clone(), Arc::clone(web));
-    let settings = move |changes: &[DocumentChange]| {
+    let setting_validator = move |changes: &[DocumentChange]| {
         let mut notes = Vec::new();
         let proposed = changes.iter();
         let proposed = proposed.map(|change| (change.id.key.clone(), change.content.clone()));
@@ -186,7 +187,7 @@ pub(super) fn register_validators(
         }
         Ok(notes)
     };
-    documents.set_validator(SETTING, Arc::new(settings));
+    documents.set_validator(SETTING, Arc::new(setting_validator));
     documents.set_validator(SAML_KEY, parsing_validator(StoredSamlKey::parse));
     documents.set_validator(OIDC_KEY, parsing_validator(oidc_key::StoredOidcKey::parse));
     documents.set_validator(NAME_IDS, parsing_validator(name_ids::validate_shard));
@@ -237,10 +238,10 @@ fn validate_definitions(
         }
         if let Some(text) = change.content.as_deref() {
             let (key, text) = (key.clone(), text.into());
-            let item = StoredDefinition { key, text };
-            match item.validate() {
+            let definition = StoredDefinition { key, text };
+            match definition.validate() {
                 Ok(warnings) => notes.extend(warnings.iter().map(ToString::to_string)),
-                Err(reason) => errors.push(format!("definition {}: {reason}", item.key)),
+                Err(reason) => errors.push(format!("definition {}: {reason}", definition.key)),
             }
         }
     }
@@ -253,7 +254,10 @@ fn validate_definitions(
     });
     let identities: Vec<ServiceIdentity> = identities.collect();
     let registry = folder.registry();
-    let changed: HashSet<String> = changes.iter().map(|item| item.id.key.clone()).collect();
+    let changed: HashSet<String> = changes
+        .iter()
+        .map(|definition| definition.id.key.clone())
+        .collect();
     registry.reservations.release_changed(&changed, &identities);
     registry.reservations.arbitrate(&identities)?;
     Ok(notes)

@@ -185,15 +185,15 @@ impl MissingEntryMonitor {
     /// peer query handler.
     pub(super) fn router(
         &self,
-        shared: &NodeComponents,
+        components: &NodeComponents,
         admin: &Admin,
         access: AdminAccess,
     ) -> Router {
         let api = MissingEntriesApi {
             monitor: self.clone(),
             admin: admin.clone(),
-            node: shared.handle.node().to_string(),
-            queries: shared.queries.clone(),
+            node: components.handle.node().to_string(),
+            queries: components.queries.clone(),
         };
         if let Some(queries) = &api.queries {
             let api = api.clone();

@@ -114,7 +114,7 @@ pub struct App {
     slo: SingleLogout,
     sso: Arc<Sso>,
     reloader: Arc<Reloader>,
-    changes: ReloadTriggers,
+    reload_triggers: ReloadTriggers,
     snapshots: SessionSnapshots,
     queries: Option<PeerQueries>,
     recorder: Option<PeakRecorder>,
@@ -162,18 +162,20 @@ impl App {
             clock,
             rng,
             logging,
-            mail_pauses: &mail::RETRY_DELAYS,
+            mail_retry_delays: &mail::RETRY_DELAYS,
         };
         let assembly = Assembly::new(&inputs, base)?;
         // Start watching before the node is reachable, so that no file change is missed.
-        let settings = assembly.shared.config.watch_cluster_settings();
-        let changes = ReloadTriggers::watch(&assembly.reloader, settings);
-        let counters = ServerMetrics::register(assembly.shared.metrics.registry())?;
+        let settings = assembly.components.config.watch_cluster_settings();
+        let reload_triggers = ReloadTriggers::watch(&assembly.reloader, settings);
+        let server_metrics = ServerMetrics::register(assembly.components.metrics.registry())?;
         let mut tasks = assembly.start_tasks(&inputs);
         tasks.push(replica.persist_peer_addresses(&config));
-        tasks.push(tokio::spawn(assembly.shared.keys.clone().claim_folder()));
+        tasks.push(tokio::spawn(
+            assembly.components.keys.clone().claim_folder(),
+        ));
         let Assembly {
-            shared,
+            components,
             routers,
             reloader,
         } = assembly;
@@ -183,36 +185,40 @@ impl App {
             tls,
             closing: close_when_draining(&routers.health),
             admission: None,
-            should_reject: Some(reject_proxies_until_ready(&routers.health, &shared.config)),
-            extra_time: Some(hook_time_allowance(&shared.config)),
-            metrics: counters.clone(),
+            should_reject: Some(reject_proxies_until_ready(
+                &routers.health,
+                &components.config,
+            )),
+            extra_time: Some(hook_time_allowance(&components.config)),
+            metrics: server_metrics.clone(),
         };
         let (limits, ops_limits) = listener_limits(&config.http);
         log_listeners(http.listen(), ops.listen(), &replica);
-        let public = with_memory_budget(options("http", limits, shared.tls), &config);
-        let primary = PrimaryPort::configure(&config, &routers, &public, &shared.metrics);
+        let public_options = with_memory_budget(options("http", limits, components.tls), &config);
+        let primary =
+            PrimaryPort::configure(&config, &routers, &public_options, &components.metrics);
         let run_internal = |name, socket, router| {
             castor_server::run(socket, router, options(name, ops_limits, None))
         };
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
-            http: castor_server::run(http, routers.http, public),
+            http: castor_server::run(http, routers.http, public_options),
             ops: run_internal("ops", ops, routers.ops),
             admin: run_internal("admin", admin, routers.admin),
             help_desk: help_desk.map(|socket| run_internal("help_desk", socket, routers.help_desk)),
-            snapshots: shared.snapshots,
-            queries: shared.queries,
-            recorder: shared.recorder,
-            config: shared.config,
-            handle: shared.handle,
+            snapshots: components.snapshots,
+            queries: components.queries,
+            recorder: components.recorder,
+            config: components.config,
+            handle: components.handle,
             health: routers.health,
-            audit: shared.audit,
+            audit: components.audit,
             replica,
-            slo: shared.slo,
+            slo: components.slo,
             sso: routers.sso,
             reloader,
-            changes,
+            reload_triggers,
         })
     }
 
@@ -233,7 +239,7 @@ impl App {
         let audit = self.audit.clone();
         let on_hangup = move || audit.reopen();
         let reloader = Arc::clone(&self.reloader);
-        let changes = &mut self.changes;
+        let changes = &mut self.reload_triggers;
         let snapshots = self.snapshots.clone();
         let reason = tokio::select! {
             reason = lifecycle::run_until_stop(&mut signals, reloader, changes, on_hangup, failed) => reason,
@@ -267,9 +273,12 @@ impl App {
     /// Drains, closes the listeners, and disconnects from the peers.
     async fn stop(self) {
         let limit = self.config.load().cluster.drain_timeout.0;
-        let delay = self.config.load().http.drain_delay.0;
+        let drain_delay = self.config.load().http.drain_delay.0;
         lifecycle::extend_stop_timeout(
-            delay + limit + self.config.load().cluster.handover_timeout.0 + 4 * SHUTDOWN_GRACE,
+            drain_delay
+                + limit
+                + self.config.load().cluster.handover_timeout.0
+                + 4 * SHUTDOWN_GRACE,
         );
         tracing::info!("draining");
         castor_cluster::handover::announce_stop(&self.handle);
@@ -304,18 +313,18 @@ impl App {
         tokio::join!(self.http.stop(grace), primary);
         self.sso.drain(SHUTDOWN_GRACE).await;
         // Emails and logout requests are independent, so flush them concurrently.
-        let mails = async {
+        let drain_mail = async {
             if let Some(factors) = &self.sso.factors {
                 factors.drain_mail(SHUTDOWN_GRACE).await;
             }
         };
-        let peaks = async {
+        let save_peaks = async {
             if let Some(recorder) = &self.recorder {
                 // Lose the last peaks rather than let a slow disk delay the shutdown.
                 let _ = tokio::time::timeout(SHUTDOWN_GRACE, recorder.save()).await;
             }
         };
-        tokio::join!(self.slo.drain(SHUTDOWN_GRACE), mails, peaks);
+        tokio::join!(self.slo.drain(SHUTDOWN_GRACE), drain_mail, save_peaks);
         // Close before the snapshot, or it could restore a session that an operator has ended.
         self.admin.stop(Duration::from_secs(1)).await;
         if let Some(help_desk) = self.help_desk {

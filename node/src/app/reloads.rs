@@ -18,33 +18,33 @@ use castor_preflight::{self as preflight, NodeInputs};
 use castor_server::tls::TlsIdentity;
 
 /// Builds the reloader. The configuration is reloaded first, because the rest depends on it.
-pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Reloader {
-    let mut reloader = Reloader::new(&shared.metrics);
-    add_configuration(&mut reloader, &inputs.loaded, shared);
-    add_replication(&mut reloader, shared);
-    let (audit, live) = (shared.audit.clone(), shared.config.clone());
+pub(super) fn build_reloader(inputs: &NodeInputs, components: &NodeComponents) -> Reloader {
+    let mut reloader = Reloader::new(&components.metrics);
+    add_configuration(&mut reloader, &inputs.loaded, components);
+    add_replication(&mut reloader, components);
+    let (audit, live) = (components.audit.clone(), components.config.clone());
     reloader.add("audit", [], move || {
         Ok(audit.reconfigure(&live.load().audit)?)
     });
-    add_http_certificate(&mut reloader, shared);
-    add_cluster_certificate(&mut reloader, inputs.node.clone(), shared);
+    add_http_certificate(&mut reloader, components);
+    add_cluster_certificate(&mut reloader, inputs.node.clone(), components);
     let (keys, join_keys) = (
-        shared.keys.clone(),
-        shared.config.load().cluster.join_keyring_file(),
+        components.keys.clone(),
+        components.config.load().cluster.join_keyring_file(),
     );
     reloader.add("join keys", [join_keys], move || {
         keys.reload_join_keys()
             .map_err(|error| format!("{error:#}").into())
     });
-    add_outbound_trust(&mut reloader, shared);
-    add_upstreams(&mut reloader, shared);
+    add_outbound_trust(&mut reloader, components);
+    add_upstreams(&mut reloader, components);
 
     for (name, message) in inputs.skipped_entries() {
         reloader.report_error(name, message);
     }
-    add_account_sources(&mut reloader, inputs, shared);
-    let (services, documents) = (Arc::clone(&inputs.services), shared.documents.clone());
-    let monitor = shared.missing_entries.clone();
+    add_account_sources(&mut reloader, inputs, components);
+    let (services, documents) = (Arc::clone(&inputs.services), components.documents.clone());
+    let monitor = components.missing_entries.clone();
     reloader.add("services", [services.path().to_owned()], move || {
         if let Some(documents) = &documents {
             load_definitions(&documents.versions().read(), &services);
@@ -54,7 +54,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         reloaded?;
         Ok(())
     });
-    let (web, live) = (Arc::clone(&inputs.web), shared.config.clone());
+    let (web, live) = (Arc::clone(&inputs.web), components.config.clone());
     let folders: Vec<PathBuf> = {
         let config = live.load();
         let folders = [&config.web.template_folder, &config.web.asset_folder];
@@ -62,7 +62,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
     };
     reloader.add("web", folders, move || Ok(web.reload(&live.load().web)?));
     // Run last, because it reports the results of the other steps to the peers.
-    let doctor = shared.doctor.clone();
+    let doctor = components.doctor.clone();
     reloader.add("doctor", [], move || {
         doctor.publish();
         Ok(())
@@ -70,9 +70,9 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
     reloader
 }
 
-fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, shared: &NodeComponents) {
-    let (live, logging) = (shared.config.clone(), shared.logging.clone());
-    let degraded = shared.metrics.degraded.clone();
+fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, components: &NodeComponents) {
+    let (live, logging) = (components.config.clone(), components.logging.clone());
+    let degraded = components.metrics.degraded.clone();
     let files: Vec<PathBuf> = loaded
         .sources
         .file
@@ -102,22 +102,22 @@ fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, shared: &No
 }
 
 /// Passes changed lifetimes and limits to the engine.
-fn add_replication(reloader: &mut Reloader, shared: &NodeComponents) {
-    let (live, handle) = (shared.config.clone(), shared.handle.clone());
+fn add_replication(reloader: &mut Reloader, components: &NodeComponents) {
+    let (live, handle) = (components.config.clone(), components.handle.clone());
     reloader.add("replication", [], move || {
         handle.tune(tuning(&live.load()));
         Ok(())
     });
 }
 
-fn add_http_certificate(reloader: &mut Reloader, shared: &NodeComponents) {
-    let Some(acceptor) = shared.tls.clone() else {
+fn add_http_certificate(reloader: &mut Reloader, components: &NodeComponents) {
+    let Some(acceptor) = components.tls.clone() else {
         return;
     };
     let (live, clock, metrics) = (
-        shared.config.clone(),
-        shared.clock.clone(),
-        shared.metrics.clone(),
+        components.config.clone(),
+        components.clock.clone(),
+        components.metrics.clone(),
     );
     let files: Vec<PathBuf> = {
         let tls = &live.load().http.tls;
@@ -137,14 +137,14 @@ fn add_http_certificate(reloader: &mut Reloader, shared: &NodeComponents) {
     });
 }
 
-fn add_cluster_certificate(reloader: &mut Reloader, node: NodeName, shared: &NodeComponents) {
-    let Some(network) = shared.network.clone() else {
+fn add_cluster_certificate(reloader: &mut Reloader, node: NodeName, components: &NodeComponents) {
+    let Some(network) = components.network.clone() else {
         return;
     };
     let (live, clock, metrics) = (
-        shared.config.clone(),
-        shared.clock.clone(),
-        shared.metrics.clone(),
+        components.config.clone(),
+        components.clock.clone(),
+        components.metrics.clone(),
     );
     let files = {
         let cluster = &live.load().cluster;
@@ -178,8 +178,8 @@ fn add_cluster_certificate(reloader: &mut Reloader, node: NodeName, shared: &Nod
     });
 }
 
-fn add_outbound_trust(reloader: &mut Reloader, shared: &NodeComponents) {
-    let (live, outbound) = (shared.config.clone(), shared.outbound.clone());
+fn add_outbound_trust(reloader: &mut Reloader, components: &NodeComponents) {
+    let (live, outbound) = (components.config.clone(), components.outbound.clone());
     let settings = live.load().outbound.clone();
     let files: Vec<PathBuf> = settings
         .ca_file
@@ -193,9 +193,9 @@ fn add_outbound_trust(reloader: &mut Reloader, shared: &NodeComponents) {
     });
 }
 
-fn add_account_sources(reloader: &mut Reloader, inputs: &NodeInputs, shared: &NodeComponents) {
-    let (users, live) = (Arc::clone(&inputs.users), shared.config.clone());
-    let monitor = shared.missing_entries.clone();
+fn add_account_sources(reloader: &mut Reloader, inputs: &NodeInputs, components: &NodeComponents) {
+    let (users, live) = (Arc::clone(&inputs.users), components.config.clone());
+    let monitor = components.missing_entries.clone();
     reloader.add("users", [users.path().to_owned()], move || {
         users.apply_config(&live.load().authn);
         let reloaded = users.reload();
@@ -203,28 +203,28 @@ fn add_account_sources(reloader: &mut Reloader, inputs: &NodeInputs, shared: &No
         reloaded?;
         Ok(())
     });
-    let (accounts, live) = (shared.accounts.clone(), shared.config.clone());
+    let (accounts, live) = (components.accounts.clone(), components.config.clone());
     // An error in one directory or source leaves all of them unchanged.
     reloader.add(
         "authn",
         [],
         move || Ok(accounts.reload(&live.load().authn)?),
     );
-    let sources = shared.accounts.sources.clone();
+    let sources = components.accounts.attribute_sources.clone();
     reloader.add("attributes", [], move || {
         castor_authn::attributes::AttributeResolver::problems(&sources.load())
             .map_or(Ok(()), |report| Err(report.into()))
     });
-    let live = shared.config.clone();
+    let live = components.config.clone();
     reloader.watch_dynamic(move || account_sources::watched_files(&live.load().authn));
 }
 
-fn add_upstreams(reloader: &mut Reloader, shared: &NodeComponents) {
-    let (upstreams, live) = (shared.upstreams.clone(), shared.config.clone());
+fn add_upstreams(reloader: &mut Reloader, components: &NodeComponents) {
+    let (upstreams, live) = (components.upstreams.clone(), components.config.clone());
     reloader.add("upstream", [], move || {
         Ok(upstreams.reload(&live.load().authn)?)
     });
-    let live = shared.config.clone();
+    let live = components.config.clone();
     reloader.watch_dynamic(move || castor_upstream::files(&live.load().authn));
 }
 

@@ -48,7 +48,7 @@ impl RunningReplica {
         stored_voters: Option<VoterSet>,
     ) -> Result<Self, AppError> {
         let advertise = advertised_address(&inputs.loaded.config).await?;
-        let (mut net, mut parts) = plan(inputs, advertise, registry)?;
+        let (mut net, mut parts) = build_replica_parts(inputs, advertise, registry)?;
         // A node without seeds, such as a test copy, must run alone and not contact its former
         // peers.
         if !net.seeds.is_empty() {
@@ -99,7 +99,7 @@ impl RunningReplica {
 /// # Errors
 ///
 /// Fails if the system's random source is unavailable.
-pub fn plan(
+pub fn build_replica_parts(
     inputs: &NodeInputs,
     advertise: SocketAddr,
     registry: &Registry,
@@ -155,7 +155,7 @@ fn map_start_error(error: &ClusterStartError) -> AppError {
 /// Returns a callback that applies the configuration to the engine.
 fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
     let (cluster, zone) = (config.cluster.clone(), config.node.zone_name());
-    let hold = config.tickets.snapshot == SnapshotMode::OnStop;
+    let wait_for_restore = config.tickets.snapshot == SnapshotMode::OnStop;
     let (tuning, voters) = (tuning(config), config.target_voters());
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     Box::new(move |engine: &mut engine::Config| {
@@ -165,7 +165,7 @@ fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) +
         engine.drain_timeout = micros(cluster.drain_timeout.0);
         engine.forget_after = micros(cluster.forget_after.0);
 
-        engine.wait_for_restore = hold;
+        engine.wait_for_restore = wait_for_restore;
         engine.voters = voters;
         engine.max_lifetime_ms = 0;
         engine.tune(tuning);

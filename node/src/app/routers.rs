@@ -60,66 +60,71 @@ impl Routers {
     /// # Errors
     ///
     /// Fails if a metric is already registered.
-    pub(super) fn build(inputs: &NodeInputs, shared: &NodeComponents) -> Result<Self, AppError> {
+    pub(super) fn build(
+        inputs: &NodeInputs,
+        components: &NodeComponents,
+    ) -> Result<Self, AppError> {
         let NodeComponents {
             config: live,
             handle,
             metrics,
             rng,
             ..
-        } = shared;
+        } = components;
         let registry = metrics.registry();
-        let (config, accounts) = (&inputs.loaded.config, &shared.accounts);
+        let (config, accounts) = (&inputs.loaded.config, &components.accounts);
         let throttle = Throttle::new(handle.clone(), live.clone(), &accounts.handlers, registry)?;
-        let authn = AuthenticatorChain::new(&accounts.handlers, &accounts.sources, registry)?;
-        let factors = build_factors(inputs, shared, &authn, &throttle)?;
+        let authn =
+            AuthenticatorChain::new(&accounts.handlers, &accounts.attribute_sources, registry)?;
+        let factors = build_factors(inputs, components, &authn, &throttle)?;
         let sso = Sso::new(sign_in::SsoDependencies {
             config: live.clone(),
             web: Arc::clone(&inputs.web),
             services: inputs.services.registry(),
             authn,
-            upstreams: shared.upstreams.clone(),
+            upstreams: components.upstreams.clone(),
             throttle: throttle.clone(),
-            tickets: shared.tickets.clone(),
-            audit: shared.audit.clone(),
+            tickets: components.tickets.clone(),
+            audit: components.audit.clone(),
             rng: rng.clone(),
-            outbound: shared.outbound.clone(),
-            slo: shared.slo.clone(),
+            outbound: components.outbound.clone(),
+            slo: components.slo.clone(),
             in_flight: InFlightRequests::register(registry)?,
             hand_back: HandBack::register(registry)?,
-            pending: PendingLogins::register(registry, shared.queries.clone(), rng)?,
+            pending: PendingLogins::register(registry, components.queries.clone(), rng)?,
             hook_metrics: HookMetrics::register(registry)?,
         });
-        let sso = with_protocols(sso.with_factors(factors.clone()), shared);
-        let requests = RequestMetrics::register(registry)?;
-        let health = build_health(shared);
+        let sso = with_protocols(sso.with_factors(factors.clone()), components);
+        let request_metrics = RequestMetrics::register(registry)?;
+        let health = build_health(components);
         let prefix = &config.http.prefix.0;
-        let doctor = shared.doctor.probe_router(prefix, &health);
+        let doctor = components.doctor.probe_router(prefix, &health);
         let probes = health.probes(prefix).merge(doctor);
-        let admin = build_admin(config, shared, throttle, &sso.services)
+        let admin = build_admin(config, components, throttle, &sso.services)
             .with_health(health.clone())
             .with_factors(factors)
             .with_upstreams(&sso)
-            .with_chain(&sso.authn)
+            .with_authenticators(&sso.authn)
             .with_account_sources(sso.authn.handlers());
         let actuator = Actuator::new(actuator::ActuatorParts {
             admin: admin.clone(),
             sso: Arc::clone(&sso),
-            handle: handle.clone(),
+            replication: handle.clone(),
             health: health.clone(),
             metrics: metrics.clone(),
-            logging: shared.logging.clone(),
+            logging: components.logging.clone(),
         });
         let console = Console::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let guarded = |access| operator_router(&admin, &actuator, shared, access);
+        let guarded = |access| operator_router(&admin, &actuator, components, access);
         let over_tcp = guarded(AdminAccess::over_tcp(config.ops.token.as_ref()));
         let account = AccountSite::new(Arc::clone(&sso), admin.sessions.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let pages = protocol_routes(&sso, shared).merge(console.router().merge(account.router()));
+        let pages =
+            protocol_routes(&sso, components).merge(console.router().merge(account.router()));
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
-            http: routes::router(&sso, requests, body_limit, pages, probes),
+            http: routes::router(&sso, request_metrics, body_limit, pages, probes),
             ops: health::router(&health, metrics, live, over_tcp),
             admin: guarded(AdminAccess::Socket),
             help_desk: admin.clone().help_desk_router(),
@@ -130,22 +135,25 @@ impl Routers {
     }
 }
 
-fn protocol_routes(sso: &Arc<Sso>, shared: &NodeComponents) -> Router {
+fn protocol_routes(sso: &Arc<Sso>, components: &NodeComponents) -> Router {
     castor_cas::router(sso)
-        .merge(shared.saml.router(sso))
-        .merge(shared.oidc.router(sso))
+        .merge(components.saml.router(sso))
+        .merge(components.oidc.router(sso))
 }
 
-fn build_health(shared: &NodeComponents) -> Health {
-    Health::new(shared.handle.clone())
-        .with_degraded(shared.metrics.degraded.clone())
-        .with_drain_delay(shared.config.clone())
+fn build_health(components: &NodeComponents) -> Health {
+    Health::new(components.handle.clone())
+        .with_degraded(components.metrics.degraded.clone())
+        .with_drain_delay(components.config.clone())
 }
 
 /// Registers CAS, SAML and OIDC with the login flow, and enables consent storage.
-fn with_protocols(sso: Sso, shared: &NodeComponents) -> Arc<Sso> {
-    let sso = sso.with_consents(shared.documents.clone());
-    let sso = shared.oidc.register(sso).with_protocol(shared.saml.clone());
+fn with_protocols(sso: Sso, components: &NodeComponents) -> Arc<Sso> {
+    let sso = sso.with_consents(components.documents.clone());
+    let sso = components
+        .oidc
+        .register(sso)
+        .with_protocol(components.saml.clone());
     Arc::new(castor_cas::register(sso))
 }
 
@@ -153,10 +161,12 @@ fn with_protocols(sso: Sso, shared: &NodeComponents) -> Arc<Sso> {
 fn operator_router(
     admin: &Admin,
     actuator: &Actuator,
-    shared: &NodeComponents,
+    components: &NodeComponents,
     access: AdminAccess,
 ) -> Router {
-    let missing = shared.missing_entries.router(shared, admin, access.clone());
+    let missing = components
+        .missing_entries
+        .router(components, admin, access.clone());
     let router = admin.router(access.clone()).merge(missing);
     router.merge(actuator.router(access))
 }
@@ -164,22 +174,22 @@ fn operator_router(
 /// Builds MFA and its email notifications. Returns `None` without a document store.
 fn build_factors(
     inputs: &NodeInputs,
-    shared: &NodeComponents,
+    components: &NodeComponents,
     authn: &AuthenticatorChain,
     throttle: &Throttle,
 ) -> prometheus::Result<Option<MfaManager>> {
     let parts = mail::MailerDependencies {
-        config: shared.config.clone(),
+        config: components.config.clone(),
         web: Arc::clone(&inputs.web),
         sources: authn.clone(),
-        tickets: shared.tickets.clone(),
-        audit: shared.audit.clone(),
-        rng: shared.rng.clone(),
+        tickets: components.tickets.clone(),
+        audit: components.audit.clone(),
+        rng: components.rng.clone(),
     };
-    let metrics = shared.metrics.registry();
-    let mail = Mailer::new(parts, metrics, shared.mail_pauses)?;
-    let factors = shared.documents.clone().map(|documents| {
-        let (tickets, rng) = (shared.tickets.clone(), shared.rng.clone());
+    let metrics = components.metrics.registry();
+    let mail = Mailer::new(parts, metrics, components.mail_retry_delays)?;
+    let factors = components.documents.clone().map(|documents| {
+        let (tickets, rng) = (components.tickets.clone(), components.rng.clone());
         MfaManager::new(documents, tickets, throttle.clone(), rng, metrics)
     });
     Ok(factors.transpose()?.map(|factors| factors.with_mail(mail)))
@@ -188,45 +198,45 @@ fn build_factors(
 /// Builds the state that all operator interfaces share.
 fn build_admin(
     config: &Config,
-    shared: &NodeComponents,
+    components: &NodeComponents,
     throttle: Throttle,
     services: &Arc<ServiceRegistry>,
 ) -> Admin {
     Admin::new(admin::AdminParts {
-        handle: shared.handle.clone(),
-        keys: shared.keys.clone(),
-        snapshots: shared.snapshots.clone(),
-        audit: shared.audit.clone(),
-        slo: shared.slo.clone(),
+        replication: components.handle.clone(),
+        keys: components.keys.clone(),
+        snapshots: components.snapshots.clone(),
+        audit: components.audit.clone(),
+        slo: components.slo.clone(),
         throttle,
         prefix: config.http.prefix.0.clone(),
-        config: shared.config.clone(),
+        config: components.config.clone(),
         services: Arc::clone(services),
     })
     .with_demo(demo_fill(config))
-    .with_doctor(shared.doctor.clone())
-    .with_documents(shared.documents.clone())
-    .with_peer_queries(shared.queries.clone())
-    .with_voters(shared.voters.clone())
-    .with_recorder(shared.recorder.clone())
+    .with_doctor(components.doctor.clone())
+    .with_documents(components.documents.clone())
+    .with_peer_queries(components.queries.clone())
+    .with_voters(components.voters.clone())
+    .with_recorder(components.recorder.clone())
     .with_saml(
-        saml_report(shared),
-        saml_dry_run(shared, Arc::clone(services)),
+        saml_report(components),
+        saml_dry_run(components, Arc::clone(services)),
     )
-    .with_federation(shared.saml.clone(), shared.outbound.clone())
+    .with_federation(components.saml.clone(), components.outbound.clone())
 }
 
-fn saml_report(shared: &NodeComponents) -> SamlReportFn {
-    let (saml, live) = (shared.saml.clone(), shared.config.clone());
-    let tickets = shared.tickets.clone();
-    Arc::new(move || saml.report(&live.load(), clock::timestamp(tickets.date_now())))
+fn saml_report(components: &NodeComponents) -> SamlReportFn {
+    let (saml, live) = (components.saml.clone(), components.config.clone());
+    let tickets = components.tickets.clone();
+    Arc::new(move || saml.report(&live.load(), clock::timestamp(tickets.wall_now())))
 }
 
-fn saml_dry_run(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> SamlPreviewFn {
-    let (saml, live) = (shared.saml.clone(), shared.config.clone());
-    let tickets = shared.tickets.clone();
+fn saml_dry_run(components: &NodeComponents, services: Arc<ServiceRegistry>) -> SamlPreviewFn {
+    let (saml, live) = (components.saml.clone(), components.config.clone());
+    let tickets = components.tickets.clone();
     Arc::new(move |service, entity_id, user| {
-        let now = clock::timestamp(tickets.date_now());
+        let now = clock::timestamp(tickets.wall_now());
         let runtime = tokio::runtime::Handle::current();
         runtime.block_on(saml.prepare_dry_run(&services, entity_id, now));
         saml.dry_run(&live.load(), now, service, entity_id, user)
@@ -301,10 +311,10 @@ pub fn open_audit(
         server,
     };
     let config = &inputs.loaded.config;
-    let file = config.node.state_folder.join("audit-waiting");
+    let spool_path = config.node.state_folder.join("audit-waiting");
     let (clock, registry) = (clock.clone(), metrics.registry());
     let started =
-        castor_audit::start_with_spool(&config.audit, Some(file), address, clock, registry);
+        castor_audit::start_with_spool(&config.audit, Some(spool_path), address, clock, registry);
     started.map_err(|error| match &error {
         castor_audit::AuditError::Open { error: cause, .. } if !is_transient(cause) => {
             AppError::Configuration(vec![error.to_string()])

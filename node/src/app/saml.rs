@@ -37,14 +37,14 @@ pub(super) struct IdpRefresher {
 }
 
 impl IdpRefresher {
-    pub(super) fn new(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> Self {
+    pub(super) fn new(components: &NodeComponents, services: Arc<ServiceRegistry>) -> Self {
         Self {
-            oidc: shared.oidc.clone(),
-            saml: shared.saml.clone(),
+            oidc: components.oidc.clone(),
+            saml: components.saml.clone(),
             services,
-            documents: shared.documents.clone(),
-            tickets: shared.tickets.clone(),
-            metrics: shared.metrics.clone(),
+            documents: components.documents.clone(),
+            tickets: components.tickets.clone(),
+            metrics: components.metrics.clone(),
             keys_digest: Arc::default(),
         }
     }
@@ -75,25 +75,25 @@ impl IdpRefresher {
             self.saml.set_keys(&saml);
             *loaded = Some(digest);
         }
-        let now = clock::timestamp(self.tickets.date_now());
+        let now = clock::timestamp(self.tickets.wall_now());
         self.saml.refresh(&self.services, now);
-        let (state, metrics) = (self.saml.health(now), &self.metrics);
+        let (health, metrics) = (self.saml.health(now), &self.metrics);
         let seconds = |end: Option<Timestamp>| end.map(|end| end.as_second() as f64);
-        if let Some(end) = seconds(state.certificate_expires_at) {
+        if let Some(end) = seconds(health.certificate_expires_at) {
             let expiry = &metrics.certificate_expiry;
             expiry.with_label_values(&["saml"]).set(end);
         }
         let metadata = [
-            (&metrics.saml_metadata_expiry, state.metadata_expires_at),
-            (&metrics.saml_metadata_fetched, state.oldest_metadata_fetch),
+            (&metrics.saml_metadata_expiry, health.metadata_expires_at),
+            (&metrics.saml_metadata_fetched, health.oldest_metadata_fetch),
         ];
         for (gauge, time) in metadata {
             gauge.set(seconds(time).unwrap_or(0.0));
         }
         metrics
             .saml_metadata_failing
-            .set(state.failing_sources as f64);
-        metrics.degraded.set("saml", state.problems);
+            .set(health.failing_sources as f64);
+        metrics.degraded.set("saml", health.problems);
     }
 
     /// Returns the keys of a document kind that this node can decrypt.
@@ -117,7 +117,7 @@ impl IdpRefresher {
     /// Watches definitions, metadata files and metadata URLs. An unresponsive server delays nothing
     /// else.
     pub(super) async fn run(self) {
-        let files = async {
+        let refresh_loop = async {
             let mut definitions = self.services.subscribe();
             loop {
                 self.refresh().await;
@@ -126,14 +126,14 @@ impl IdpRefresher {
                 }
             }
         };
-        let servers = async {
+        let download_loop = async {
             let mut definitions = self.services.subscribe();
             let mut downloads = JoinSet::new();
             loop {
                 while downloads.try_join_next().is_some() {}
                 // The node cannot store downloaded metadata until it is ready.
                 if self.tickets.readiness() == Readiness::Ready {
-                    let now = clock::timestamp(self.tickets.date_now());
+                    let now = clock::timestamp(self.tickets.wall_now());
                     let (saml, services) = (self.saml.clone(), Arc::clone(&self.services));
                     // A download may take an hour, so each task waits only for the downloads that
                     // it starts.
@@ -144,7 +144,7 @@ impl IdpRefresher {
                 }
             }
         };
-        tokio::join!(files, servers);
+        tokio::join!(refresh_loop, download_loop);
     }
 }
 

@@ -216,7 +216,8 @@ impl ConsentRecord {
         }
         if self.revoked.len() > MAX_REVOCATIONS {
             let oldest = self.revoked.values().min().copied();
-            self.revoked.retain(|_, date| Some(*date) != oldest);
+            self.revoked
+                .retain(|_, revoked_at| Some(*revoked_at) != oldest);
         }
         self.remove(service);
     }
@@ -263,16 +264,16 @@ impl ConsentStore {
         user: &UserName,
         account: &AccountId,
     ) -> (DocumentId, Option<DocumentVersion>) {
-        let (exact, usual) = (exact_document_id(user), document_id(user));
-        if let Some(version) = self.latest(&exact) {
-            return (exact, Some(version));
+        let (exact_id, default_id) = (exact_document_id(user), document_id(user));
+        if let Some(version) = self.latest(&exact_id) {
+            return (exact_id, Some(version));
         }
-        let version = self.latest(&usual);
+        let version = self.latest(&default_id);
         match version.as_ref().map(|version| self.decrypt(version)) {
             Some(Ok(record)) if record.user != *user && account.id() != Some(&record.owner) => {
-                (exact, None)
+                (exact_id, None)
             }
-            _ => (usual, version),
+            _ => (default_id, version),
         }
     }
 
@@ -336,13 +337,13 @@ impl ConsentStore {
         &self,
         user: &User,
         request: &ConsentRequest,
-        identify: impl Future<Output = AccountId>,
+        account_lookup: impl Future<Output = AccountId>,
     ) -> bool {
         match self
             .read(&user.name, &user.login.account_id)
             .filter(|record| record.covers(request))
         {
-            Some(record) => record.belongs_to(&identify.await),
+            Some(record) => record.belongs_to(&account_lookup.await),
             None => false,
         }
     }
@@ -474,16 +475,16 @@ mod tests {
     #[test]
     fn record_belongs_only_to_its_account() {
         let id = |value: &str| AccountId::new("ldap", value);
-        let owned = |owner: &str| ConsentRecord {
+        let owned_by = |owner: &str| ConsentRecord {
             owner: owner.to_owned(),
             ..ConsentRecord::default()
         };
-        assert!(owned("ldap:7").belongs_to(&id("7")));
-        assert!(!owned("ldap:7").belongs_to(&id("8")));
-        assert!(!owned("ldap:7").belongs_to(&AccountId::NotSupported));
-        assert!(owned("ldap:7").belongs_to(&AccountId::Unknown));
-        assert!(!owned("").belongs_to(&id("7")));
-        assert!(owned("").belongs_to(&AccountId::NotSupported));
+        assert!(owned_by("ldap:7").belongs_to(&id("7")));
+        assert!(!owned_by("ldap:7").belongs_to(&id("8")));
+        assert!(!owned_by("ldap:7").belongs_to(&AccountId::NotSupported));
+        assert!(owned_by("ldap:7").belongs_to(&AccountId::Unknown));
+        assert!(!owned_by("").belongs_to(&id("7")));
+        assert!(owned_by("").belongs_to(&AccountId::NotSupported));
     }
 
     #[test]
@@ -499,9 +500,9 @@ mod tests {
         assert_eq!(record.encode(), None);
         for number in 0..1_000_u64 {
             let service = format!("application-{number}");
-            let at = 1_790_000_000_000 + number * 86_400_123;
+            let granted_at = 1_790_000_000_000 + number * 86_400_123;
             record.insert(
-                request(&service, &scopes, &attributes).to_consent(WallMs::from_millis(at)),
+                request(&service, &scopes, &attributes).to_consent(WallMs::from_millis(granted_at)),
             );
             if number == 9 {
                 // Size matters, because every node keeps all records in memory.

@@ -98,7 +98,7 @@ pub(crate) fn start_node(
 ) -> (Assembly, Member, mpsc::Sender<NetEvent>) {
     let metrics = Metrics::new(1).unwrap();
     let config = &preflight.loaded.config;
-    let plan = replica::plan(preflight, config.cluster.listen, metrics.registry());
+    let plan = replica::build_replica_parts(preflight, config.cluster.listen, metrics.registry());
     let (network, mut parts) = plan.unwrap();
     adjust(&mut parts);
     let (transport, mut from_net) = net.join(&network.me);
@@ -140,7 +140,7 @@ pub(crate) fn assemble_node(
         clock,
         rng: Rng::system(),
         logging: None,
-        mail_pauses: &MAIL_RETRY_DELAYS,
+        mail_retry_delays: &MAIL_RETRY_DELAYS,
     };
     let assembly = Assembly::new(preflight, base).unwrap();
     if with_documents {

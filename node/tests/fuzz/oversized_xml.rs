@@ -7,10 +7,10 @@ use castor_saml::metadata::{self, TrustPolicy};
 use castor_saml::xml::{XmlLimits, parse};
 use castor_services::json::MAX_DEFINITION_BYTES;
 use castor_services::uploaded;
-use castor_util::clock::thread_cpu;
+use castor_util::clock::thread_cpu_time;
 use jiff::Timestamp;
 
-use super::targets::within;
+use super::targets::with_memory_limit;
 
 const MAX_MEMORY_BYTES: usize = 10 << 20;
 /// An unoptimized build takes ten times as long, or twenty times on a slow machine.
@@ -47,9 +47,12 @@ fn hostile_documents(length: usize) -> Vec<(&'static str, String)> {
 
 pub(super) fn assert_rejected_cheaply() {
     let assert_rejected = |label: &str, is_rejected: &dyn Fn() -> bool| {
-        let started_at = thread_cpu();
-        assert!(within(MAX_MEMORY_BYTES, is_rejected), "{label} is accepted");
-        let elapsed = thread_cpu().saturating_sub(started_at);
+        let started_at = thread_cpu_time();
+        assert!(
+            with_memory_limit(MAX_MEMORY_BYTES, is_rejected),
+            "{label} is accepted"
+        );
+        let elapsed = thread_cpu_time().saturating_sub(started_at);
         assert!(elapsed < MAX_CPU_TIME, "{label} takes {elapsed:?}");
     };
     for length in [1 << 20, XmlLimits::MESSAGE.max_bytes] {

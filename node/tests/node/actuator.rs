@@ -50,8 +50,8 @@ fn each_listener_serves_only_its_endpoints() {
 fn log_level_override_lasts_until_setting_changes() {
     let dir = ClusterDir::new();
     dir.write("token", TOKEN);
-    let set = format!("ops.token_file={}", dir.path_string("token"));
-    let node = dir.node("cas1").set(&set).start();
+    let setting = format!("ops.token_file={}", dir.path_string("token"));
+    let node = dir.node("cas1").set(&setting).start();
     node.wait_ready();
     let call = |request_line: &str, json: &str| send(&node.ops, TOKEN, request_line, json);
     let level = |name: &str| {

@@ -484,14 +484,14 @@ fn setup_never_reenables_disabled_service() {
     let name = file.file_name().unwrap().to_str().unwrap();
     cli.dir.write(&format!("services/{name}"), &text);
     cli.put(&disabled);
-    let result = || cli.run_with_config(&["services", "find", WIKI]);
-    assert!(result().stderr.contains("disabled"), "{:?}", result());
-    let page = || {
+    let find = || cli.run_with_config(&["services", "find", WIKI]);
+    assert!(find().stderr.contains("disabled"), "{:?}", find());
+    let login_status = || {
         let login = format!("/cas/login?service={WIKI}");
         crate::support::get(&cli.node.http, &login).0
     };
     cli.node
-        .wait_until("the service is disabled", || page() == 403);
+        .wait_until("the service is disabled", || login_status() == 403);
 
     // A file that was removed from the folder is not generated again.
     std::fs::remove_file(&file).unwrap();

@@ -134,11 +134,11 @@ fn serve(listener: &TcpListener, published: &Mutex<Option<String>>) {
 fn empty_metadata(signer: &str) -> String {
     let read = |kind| std::fs::read_to_string(sample(&format!("{signer}.{kind}"))).unwrap();
     let attributes = [("ID", "_copy"), ("entityID", ENTITY_ID)];
-    let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
+    let unsigned = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
         entity.leaf(METADATA, "IDPSSODescriptor", [], "");
     });
     let key = SamlCredential::from_pem(&read("key"), &read("crt")).unwrap();
-    sign(draft, &key).unwrap().into_text()
+    sign(unsigned, &key).unwrap().into_text()
 }
 
 #[test]

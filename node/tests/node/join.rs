@@ -169,7 +169,7 @@ fn ban_rejects_old_certificate_but_admits_new_one() {
     let first = start_first_node(&dir, &token);
     let mut stolen = join_and_start(&dir, "cas2", &token, &first);
     wait_healthy(&first, 1);
-    let old = ["node.pem", "node.key"]
+    let old_files = ["node.pem", "node.key"]
         .map(|name| format!("cas2/pki/{name}"))
         .map(|path| (dir.read(&path), path));
 
@@ -185,7 +185,7 @@ fn ban_rejects_old_certificate_but_admits_new_one() {
     );
     stop(successor);
 
-    for (text, path) in old {
+    for (text, path) in old_files {
         dir.write(&path, &text);
     }
     let mut attacker = start(&dir, "cas2", &first);
@@ -473,26 +473,26 @@ fn restore_does_not_revive_retired_signing_key() {
             .collect()
     };
     dir.write("passphrase", "correct horse battery");
-    let file = format!(
+    let backup_args = format!(
         "{} --passphrase-file {}",
         dir.path_string("backup"),
         dir.path_string("passphrase")
     );
     expect_success(run(&node, "oidc keys init"));
     let old = ids().remove(0);
-    expect_success(run(&node, &format!("backup create {file}")));
+    expect_success(run(&node, &format!("backup create {backup_args}")));
     expect_success(run(&node, "oidc keys init"));
     let new = ids().into_iter().find(|id| *id != old).unwrap();
     expect_success(run(&node, &format!("oidc keys activate {new}")));
     expect_success(run(&node, &format!("oidc keys retire {old}")));
     let rotated = list();
 
-    expect_success(run(&node, &format!("backup restore {file}")));
+    expect_success(run(&node, &format!("backup restore {backup_args}")));
     assert_eq!(list(), rotated);
     expect_success(run(&node, "keys rotate-data-key"));
     expect_success(run(
         &node,
-        &format!("backup restore {file} --exact --secrets"),
+        &format!("backup restore {backup_args} --exact --secrets"),
     ));
     assert_eq!(list(), rotated);
 }

@@ -242,9 +242,9 @@ fn in_flight_request_completes_before_shutdown() {
     node.signal("TERM");
     node.wait_until("drained", || node.log().contains("\"drained\""));
     // On a busy machine, a login may wait this long for its password check.
-    let drained = castor_util::clock::monotonic();
+    let drained_at = castor_util::clock::monotonic();
     node.wait_until("five seconds have passed", || {
-        drained.elapsed().as_secs() >= 5
+        drained_at.elapsed().as_secs() >= 5
     });
     slow.write_all(b"1234567").unwrap();
     let mut response = String::new();
@@ -283,7 +283,7 @@ fn startup_errors_print_one_line_and_exit_with_two_if_permanent() {
     let node = dir.node("cas1");
     dir.node("cas2");
     dir.write("empty", "");
-    for (code, set, key, remedy) in [
+    for (code, setting, key, remedy) in [
         (2, "http.lisen=1", "http.lisen", "did you mean http.listen?"),
         (2, "http.listen=5", "http.listen", "expected an address"),
         (
@@ -331,15 +331,15 @@ fn startup_errors_print_one_line_and_exit_with_two_if_permanent() {
         (1, "outbound.ca_file=/none", "outbound.ca_file", "/none"),
         (1, "audit.file=/none/a", "audit.file: /none/a", "writable"),
     ] {
-        let other = dir.path("cas2/node.key");
-        let set = set.replace("CAS2", other.to_str().unwrap());
-        let set = set.replace("EMPTY", &dir.path_string("empty"));
-        let output = node.run_until_exit(&set);
-        assert_eq!(output.code, code, "{set}: {}", output.stderr);
+        let other_key = dir.path("cas2/node.key");
+        let setting = setting.replace("CAS2", other_key.to_str().unwrap());
+        let setting = setting.replace("EMPTY", &dir.path_string("empty"));
+        let output = node.run_until_exit(&setting);
+        assert_eq!(output.code, code, "{setting}: {}", output.stderr);
         let lines = output.errors();
         assert!(
             lines.len() == 1 && lines[0].contains(key) && lines[0].contains(remedy),
-            "{set}: {lines:?}"
+            "{setting}: {lines:?}"
         );
     }
     let check = castor(&["config", "check", "--config", node.config()]);

@@ -76,13 +76,17 @@ fn run_test_login(
     let mut lines = BufReader::new(child.stderr.take().unwrap())
         .lines()
         .map(Result::unwrap);
-    let mut before = Vec::new();
+    let mut seen_lines = Vec::new();
     let link = lines.find_map(|line| {
-        before.push(line.clone());
+        seen_lines.push(line.clone());
         let rest = line.strip_prefix(&format!("castor: {HOST}"))?;
         Some(format!("{HOST}{rest}"))
     });
-    open_via_proxy(node, &link.unwrap_or_else(|| panic!("{before:?}")), user);
+    open_via_proxy(
+        node,
+        &link.unwrap_or_else(|| panic!("{seen_lines:?}")),
+        user,
+    );
     let stderr = lines.collect::<Vec<_>>().join("\n");
     let output = child.wait_with_output().unwrap();
     CommandOutput {

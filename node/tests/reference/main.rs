@@ -186,9 +186,9 @@ fn every_setting_in_the_manual_exists() {
     // The settings of an external IdP have their own page.
     let idp_settings = first_cells(&read("docs/reference/authentication.md"));
     let exists = |name: &str| {
-        let in_file = name.strip_suffix("_file").unwrap_or(name);
+        let base_name = name.strip_suffix("_file").unwrap_or(name);
         let mut all = settings.iter().chain(&idp_settings);
-        all.any(|key| key == name || key == in_file || key.starts_with(&format!("{name}.")))
+        all.any(|key| key == name || key == base_name || key.starts_with(&format!("{name}.")))
     };
     let mut count = 0;
     for (path, text) in read_pages(&["docs".to_owned()]) {

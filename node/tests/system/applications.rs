@@ -69,10 +69,10 @@ fn sso_and_single_logout_span_all_protocols() {
         }
     }
     let messages = browser.console_messages();
-    let policy = messages
+    let csp_violation = messages
         .iter()
         .find(|c| c.contains("Content Security Policy"));
-    assert!(policy.is_none(), "{messages:#?}");
+    assert!(csp_violation.is_none(), "{messages:#?}");
     check_oidc_client_registration(&demo);
     check_imported_key_survives_node_failure(&mut demo, &browser);
     log_in_with_totp(&demo);
@@ -173,7 +173,7 @@ fn check_imported_key_survives_node_failure(demo: &mut DemoCluster, browser: &Ch
 /// Opens the page that requires MFA, and logs in with password and TOTP code.
 fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     let cluster = &demo.cluster;
-    let factors = cluster.factors.as_ref().expect("the user has a factor");
+    let mfa_user = cluster.factors.as_ref().expect("the user has a factor");
     let mut user = demo.client();
     let protected_url = format!("{}secret", cluster.app);
     let redirect = user.get(&protected_url);
@@ -181,12 +181,12 @@ fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
         redirect.header("location"),
         expected_login_url(&cluster.front, &protected_url)
     );
-    let (name, password) = (&factors.username, &factors.password);
+    let (name, password) = (&mfa_user.username, &mfa_user.password);
     let page = user.log_in_as(&cluster.front, &protected_url, name, password);
     assert!(page.body.contains("name=\"code\""), "{}", page.body);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
     // The current code may already have been used for enrollment.
-    let code = TotpSecret::from_base32(&factors.totp_secret)
+    let code = TotpSecret::from_base32(&mfa_user.totp_secret)
         .expect("a valid TOTP secret")
         .code(step + 1);
     // The recovery code form repeats the same hidden fields.

@@ -16,7 +16,7 @@ fn draining_node_finishes_validations_and_refuses_logins() {
     let cluster = &demo.cluster;
     let node = cluster.nodes[0].url.clone();
     let mut user = demo.client();
-    let before = user.log_in(cluster, &node, APP);
+    let pending_ticket = user.log_in(cluster, &node, APP);
     // The health check fails first. Logins are still accepted until proxies have had time to
     // notice.
     let output = std::thread::scope(|scope| {
@@ -36,7 +36,9 @@ fn draining_node_finishes_validations_and_refuses_logins() {
     assert_eq!(refused.status, 503, "{}", refused.body);
     assert_eq!(refused.header("connection"), "close");
     assert!(!demo.is_ready(0), "a draining node reports ready");
-    let response = demo.client().get(&validate_url(&node, APP, &before));
+    let response = demo
+        .client()
+        .get(&validate_url(&node, APP, &pending_ticket));
     assert_eq!(
         response.validation_result().as_ref(),
         Ok(&cluster.username),
@@ -82,17 +84,17 @@ fn drain_can_be_canceled_during_delay() {
 fn admin_socket_is_restricted_to_owner_and_group() {
     let demo = DemoCluster::start();
     for node in &demo.cluster.nodes {
-        let status = fs::metadata(&node.admin_socket).expect("the socket exists");
+        let metadata = fs::metadata(&node.admin_socket).expect("the socket exists");
         assert!(
-            status.file_type().is_socket(),
+            metadata.file_type().is_socket(),
             "{}",
             node.admin_socket.display()
         );
-        assert_eq!(status.permissions().mode() & 0o777, 0o660);
+        assert_eq!(metadata.permissions().mode() & 0o777, 0o660);
     }
-    let listing = fs::metadata(demo.folder().join("cluster.json")).expect("cluster.json");
+    let manifest = fs::metadata(demo.folder().join("cluster.json")).expect("cluster.json");
     assert_eq!(
-        listing.permissions().mode() & 0o777,
+        manifest.permissions().mode() & 0o777,
         0o600,
         "cluster.json contains the password"
     );

@@ -107,10 +107,10 @@ fn removing_dead_node_propagates_to_all_peers() {
 #[test]
 fn suspended_node_does_not_make_peers_unready() {
     let demo = DemoCluster::start();
-    let stopped = demo.cluster.nodes[2].pid;
+    let suspended_pid = demo.cluster.nodes[2].pid;
     let mut user = demo.client();
     let node = demo.cluster.nodes[0].url.clone();
-    signal("STOP", stopped);
+    signal("STOP", suspended_pid);
     // Wait until the failure is detected, checking the other nodes throughout.
     let noticed = wait::poll(READY_TIMEOUT, || {
         assert!(
@@ -125,7 +125,7 @@ fn suspended_node_does_not_make_peers_unready() {
     });
     user.log_in(&demo.cluster, &node, APP);
     let ready = demo.is_ready(0) && demo.is_ready(1);
-    signal("CONT", stopped);
+    signal("CONT", suspended_pid);
     assert!(ready, "a suspended node made a peer unready");
     assert!(
         noticed.is_some(),
@@ -156,21 +156,21 @@ fn gossip_detects_kill_before_link_timeout_but_tolerates_pause() {
                 .map(|observer| member_state(&demo, victim, observer));
             states.all(|state| state == "ready").then_some(())
         });
-        let paused = demo.cluster.nodes[victim].pid;
-        signal("STOP", paused);
+        let paused_pid = demo.cluster.nodes[victim].pid;
+        signal("STOP", paused_pid);
         let suspected = wait::poll(Duration::from_secs(1), || {
             let mut states = others
                 .into_iter()
                 .map(|observer| member_state(&demo, victim, observer));
             states.find(|state| state == "dead")
         });
-        signal("CONT", paused);
+        signal("CONT", paused_pid);
         assert_eq!(
             suspected, None,
             "a one-second pause must not mark the node as dead"
         );
         demo.wait_ready(victim);
-        let killed = wait::now();
+        let killed_at = wait::now();
         demo.kill(victim);
         wait::until(
             "both peers report the node as dead",
@@ -182,7 +182,7 @@ fn gossip_detects_kill_before_link_timeout_but_tolerates_pause() {
                 states.all(|state| state == "dead").then_some(())
             },
         );
-        println!("dead after {:?}", killed.elapsed());
+        println!("dead after {:?}", killed_at.elapsed());
         demo.restart(victim);
         demo.wait_ready(victim);
     }
@@ -217,10 +217,10 @@ fn unread_connections(base: &str) -> usize {
 fn resumed_node_never_serves_from_stale_state() {
     let demo = DemoCluster::start();
     let urls: Vec<String> = demo.cluster.nodes.iter().map(|n| n.url.clone()).collect();
-    let stopped = demo.cluster.nodes[2].pid;
+    let suspended_pid = demo.cluster.nodes[2].pid;
     let mut earlier_user = demo.client();
     earlier_user.log_in(&demo.cluster, &urls[2], APP);
-    signal("STOP", stopped);
+    signal("STOP", suspended_pid);
     let mut later_user = demo.client();
     later_user.log_in(&demo.cluster, &urls[0], APP);
     wait::until("the stopped node is declared dead", READY_TIMEOUT, || {
@@ -243,7 +243,7 @@ fn resumed_node_never_serves_from_stale_state() {
     wait::until("the requests have arrived", READY_TIMEOUT, || {
         (unread_connections(&urls[2]) >= queued.len()).then_some(())
     });
-    signal("CONT", stopped);
+    signal("CONT", suspended_pid);
     for (index, response) in queued.into_iter().enumerate() {
         let response = response.join().expect("the request was answered");
         if response.status == 503 {

@@ -61,11 +61,11 @@ fn keys_rotate_under_load_and_reach_returning_node() {
 fn rotate_and_remove_keys() -> DemoCluster {
     let mut demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut early = demo.client();
-    early.log_in(cluster, &cluster.front, APP);
+    let mut early_user = demo.client();
+    early_user.log_in(cluster, &cluster.front, APP);
     let stop = Arc::new(AtomicBool::new(false));
     let workers = start_load(&demo, &stop);
-    let first = list_keys(&demo, 0);
+    let initial_keys = list_keys(&demo, 0);
     for node in [0, 1, 2] {
         let rotated = run(&demo, node, &["keys", "rotate"]);
         let current_keys = list_keys(&demo, (node + 1) % 3);
@@ -75,7 +75,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
         );
         assert_eq!(
             current_keys.len(),
-            first.len() + node + 1,
+            initial_keys.len() + node + 1,
             "old keys are kept for decryption"
         );
     }
@@ -83,7 +83,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
     for worker in workers {
         assert!(worker.join().expect("no request failed under load") > 0);
     }
-    early.next_ticket(&demo.cluster.nodes[1].url, APP);
+    early_user.next_ticket(&demo.cluster.nodes[1].url, APP);
 
     let offline = demo.cluster.nodes[2].name.clone();
     demo.kill(2);
@@ -106,7 +106,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
     wait::until("the restarted node has the new keys", READY_TIMEOUT, || {
         (list_keys(&demo, 2) == list_keys(&demo, 0)).then_some(())
     });
-    early.next_ticket(&demo.cluster.nodes[2].url, APP);
+    early_user.next_ticket(&demo.cluster.nodes[2].url, APP);
 
     let listed = list_keys(&demo, 0);
     let (current, old) = (listed[0].0.clone(), listed[1].0.clone());
@@ -132,7 +132,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
         run(&demo, 0, &["keys", "remove", &id, "--force"]);
     }
     let url = demo.cluster.nodes[1].url.clone();
-    assert!(early.get(&login_url(&url, APP)).is_login_form());
+    assert!(early_user.get(&login_url(&url, APP)).is_login_form());
     wait::until("no session is left", READY_TIMEOUT, || {
         let remaining = run(&demo, 2, &["sessions", "list"]);
         remaining["sessions"].as_array()?.is_empty().then_some(())

@@ -168,8 +168,8 @@ fn reported_lag_matches_observed_lag() {
     assert!(relays.forwarded() > 0, "the nodes bypass the relays");
     relays.delay(nodes[0], nodes[1], INJECTED_MS);
     let peer = format!("peer=\"{}\"", demo.cluster.nodes[1].name);
-    let acks = |fraction: &str| {
-        let name = format!("castor_replication_ack_duration_seconds_{fraction}");
+    let acks = |suffix: &str| {
+        let name = format!("castor_replication_ack_duration_seconds_{suffix}");
         demo.metric_with_label(0, &name, &peer)
     };
     let (observations, reported) = with_write_load(&demo, || {

@@ -101,10 +101,10 @@ fn pages_fit_desktop_and_phone() {
         ));
         check_page("refused-service");
         let messages = browser.console_messages();
-        let policy = messages
+        let csp_violation = messages
             .iter()
             .find(|c| c.contains("Content Security Policy"));
-        assert!(policy.is_none(), "{messages:#?}");
+        assert!(csp_violation.is_none(), "{messages:#?}");
     }
 }
 

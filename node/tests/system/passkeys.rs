@@ -110,13 +110,13 @@ fn passkey_works_by_keyboard_and_survives_node_kill() {
         "{messages:#?}"
     );
 
-    let plain = Chromium::open(&BrowserOptions {
+    let scriptless = Chromium::open(&BrowserOptions {
         scripts: false,
         ..NARROW
     });
-    plain.navigate(&login_url(front, APP));
-    assert!(plain.source().contains("data-autofill=\"\" hidden"));
-    save_screenshot(&plain, "passkey-no-scripts");
+    scriptless.navigate(&login_url(front, APP));
+    assert!(scriptless.source().contains("data-autofill=\"\" hidden"));
+    save_screenshot(&scriptless, "passkey-no-scripts");
 }
 
 fn between<'a>(page: &'a BufferedResponse, start: &str, end: &str) -> &'a str {
@@ -193,9 +193,9 @@ fn signed_login_form(
         .client()
         .get(&login_url(&demo.cluster.nodes[index].url, APP));
     let assertion = key.get(between(&page, "application/json\">", "</script>"));
-    let date = between(&page, "data-date=\"", "\"");
+    let timestamp = between(&page, "data-date=\"", "\"");
     let mut fields = page.hidden_fields();
-    fields.push(("passkey".to_owned(), format!("{date}.{assertion}")));
+    fields.push(("passkey".to_owned(), format!("{timestamp}.{assertion}")));
     fields
 }
 

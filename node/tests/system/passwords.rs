@@ -10,11 +10,11 @@ const NEW_PASSWORD: &str = "Mellon of Moria";
 /// Returns the hidden fields of the page's last form, followed by `extra`.
 fn form_fields(page: &BufferedResponse, extra: &[(&str, &str)]) -> Vec<(String, String)> {
     let mut fields = page.hidden_fields();
-    let form = fields.len().saturating_sub(2);
+    let last_form_start = fields.len().saturating_sub(2);
     let extra = extra
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    fields.drain(..form);
+    fields.drain(..last_form_start);
     fields.extend(extra);
     fields
 }

@@ -66,12 +66,12 @@ fn extra_node_log(demo: &DemoCluster) -> String {
 #[test]
 fn duplicate_node_name_is_refused_with_peer_address() {
     let demo = DemoCluster::start();
-    let before: Vec<u32> = demo.cluster.nodes.iter().map(|n| n.pid).collect();
-    let mut second = spawn_extra_node(&demo, 0, &[]);
+    let pids: Vec<u32> = demo.cluster.nodes.iter().map(|n| n.pid).collect();
+    let mut duplicate = spawn_extra_node(&demo, 0, &[]);
     let exit_status = wait::poll(TIMEOUT, || {
-        second.try_wait().expect("poll the child process")
+        duplicate.try_wait().expect("poll the child process")
     });
-    let _ = second.kill();
+    let _ = duplicate.kill();
     let exit_status = exit_status.unwrap_or_else(|| {
         panic!(
             "the duplicate node is still running:\n{}",
@@ -87,7 +87,7 @@ fn duplicate_node_name_is_refused_with_peer_address() {
         "no {address} in {}",
         extra_node_log(&demo)
     );
-    for index in 0..before.len() {
+    for index in 0..pids.len() {
         assert!(
             demo.is_ready(index),
             "node {index} was disrupted by the duplicate node"

@@ -156,10 +156,10 @@ fn front_channel_logout_works_with_and_without_scripts() {
             browser.url().starts_with(&next).then_some(())
         });
         let messages = browser.console_messages();
-        let policy = messages
+        let csp_violation = messages
             .iter()
             .find(|c| c.contains("Content Security Policy"));
-        assert!(policy.is_none(), "{messages:#?}");
+        assert!(csp_violation.is_none(), "{messages:#?}");
     }
     assert!(listener.requests("POST ").is_empty());
 }

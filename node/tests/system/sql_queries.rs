@@ -46,11 +46,11 @@ impl SqlFixture {
         let source =
             SqlAuthenticator::open(&settings, Arc::new(HashPool::inline())).expect("a source");
         let credential = PasswordCredential::new(name, "word").expect("a credential");
-        let verdicts = [
+        let outcomes = [
             source.authenticate(&credential).await,
             source.check_account(name).await,
         ];
-        let [login, lookup] = verdicts.map(|verdict| match verdict {
+        let [login, lookup] = outcomes.map(|outcome| match outcome {
             HandlerOutcome::Accepted(user, _) => user.name.into(),
             HandlerOutcome::Rejected(reason) | HandlerOutcome::Restricted(reason) => {
                 reason.as_str().to_owned()

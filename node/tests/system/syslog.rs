@@ -149,20 +149,20 @@ fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
         user.get(&url);
         (demo.metric(0, "castor_audit_waiting") > 0.5).then_some(())
     });
-    let first = demo.metric(0, "castor_audit_waiting");
-    let numbers = || {
+    let queued = demo.metric(0, "castor_audit_waiting");
+    let sequence_ids = || {
         let text = fs::read_to_string(folder.path().join("events")).unwrap_or_default();
-        let numbers = text.lines().filter_map(|line| {
+        let sequence_ids = text.lines().filter_map(|line| {
             let (_, rest) = line.split_once("sequenceId=\"")?;
             rest.split_once('"')?.0.parse::<usize>().ok()
         });
-        numbers.collect::<std::collections::BTreeSet<usize>>()
+        sequence_ids.collect::<std::collections::BTreeSet<usize>>()
     };
-    let mut sent = first as usize;
+    let mut sent = queued as usize;
     for _ in 0..3 {
         let process = start_tls_collector(folder.path(), &demo, port);
         wait::until("all events arrive", TIMEOUT, || {
-            (numbers().len() >= sent).then_some(())
+            (sequence_ids().len() >= sent).then_some(())
         });
         for _ in 0..50 {
             assert_eq!(user.get(&url).status, 403);
@@ -173,9 +173,9 @@ fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
     }
     let _process = start_tls_collector(folder.path(), &demo, port);
     wait::until("all events arrive", TIMEOUT, || {
-        (numbers().len() >= sent).then_some(())
+        (sequence_ids().len() >= sent).then_some(())
     });
-    let received = numbers();
+    let received = sequence_ids();
     assert!(
         (1..=sent).all(|number| received.contains(&number)),
         "{received:?}"

@@ -69,17 +69,17 @@ fn failures_add_up_across_nodes_and_operator_clears_them() {
         );
         let metric = "castor_authn_throttled_total";
         assert!(demo.metric_with_label(node, metric, "by=\"user\"") >= 1.0);
-        let owner = attempt(&demo, node, OTHER_ADDRESS, true);
+        let from_other_address = attempt(&demo, node, OTHER_ADDRESS, true);
         assert_eq!(
-            owner.status, 302,
+            from_other_address.status, 302,
             "the user can log in from another address"
         );
     }
-    let plain = demo.admin(0, &["throttle", "list"]);
-    let plain = String::from_utf8_lossy(&plain.stdout).into_owned();
+    let listing = demo.admin(0, &["throttle", "list"]);
+    let listing = String::from_utf8_lossy(&listing.stdout).into_owned();
     assert!(
-        plain.contains(&demo.cluster.username) && plain.contains(CLIENT_ADDRESS),
-        "{plain}"
+        listing.contains(&demo.cluster.username) && listing.contains(CLIENT_ADDRESS),
+        "{listing}"
     );
 
     let user = demo.cluster.username.as_str();

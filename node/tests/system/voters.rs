@@ -78,9 +78,9 @@ fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
     let allowed = demo.admin(0, &["factors", "without-quorum", "--for", "1h"]);
     assert!(allowed.status.success(), "{allowed:?}");
     // The demo has already used the current code.
-    let first = codes::current_step() + 1;
-    assert_eq!(codes::log_in(&demo, 0, first).status, 201);
-    assert_eq!(codes::log_in(&demo, 0, first).status, 401);
+    let next_step = codes::current_step() + 1;
+    assert_eq!(codes::log_in(&demo, 0, next_step).status, 201);
+    assert_eq!(codes::log_in(&demo, 0, next_step).status, 401);
     assert_eq!(demo.metric(0, "castor_factor_without_quorum_total"), 1.0);
     demo.admin(0, &["factors", "without-quorum", "--off"]);
     assert_eq!(demo.metric(0, "castor_factor_without_quorum_allowed"), 0.0);
@@ -103,7 +103,7 @@ fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
         let is_found = report.contains("too-few-voters") || report.contains("silent-voters");
         (!is_found).then_some(())
     });
-    codes::wait_for_step_after(first);
+    codes::wait_for_step_after(next_step);
     let step = codes::current_step();
     let accepted = codes::log_in(&demo, 0, step);
     assert_eq!(accepted.status, 201, "{}", accepted.body);

@@ -204,7 +204,7 @@ fn check_manifest(file: &SourceFile) -> Vec<String> {
         let mut report = |reason: &str| {
             findings.push(format!("{}: [{section}] {dependency}: {reason}", file.path));
         };
-        let shipped = section == "dependencies";
+        let is_runtime_dependency = section == "dependencies";
         if dependency.starts_with("castor-") && !allowed.contains(&dependency) {
             report("not allowed in this layer");
         }
@@ -214,13 +214,13 @@ fn check_manifest(file: &SourceFile) -> Vec<String> {
         if owners.is_some_and(|(_, owners)| !owners.contains(&name)) {
             report("restricted to other crates");
         }
-        if dependency == "bincode" && shipped {
+        if dependency == "bincode" && is_runtime_dependency {
             report("allowed only in tests, as a reference implementation");
         }
-        if name == "castor-proto" && shipped && NOT_IN_PROTO.contains(&dependency) {
+        if name == "castor-proto" && is_runtime_dependency && NOT_IN_PROTO.contains(&dependency) {
             report("the wire format must not depend on a runtime, a clock or randomness");
         }
-        if name == "castor-engine" && shipped && NOT_IN_ENGINE.contains(&dependency) {
+        if name == "castor-engine" && is_runtime_dependency && NOT_IN_ENGINE.contains(&dependency) {
             report("the engine must not depend on the network, a clock or randomness");
         }
         if value.get("workspace").and_then(Value::as_bool) != Some(true) {

@@ -26,10 +26,10 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
         } else if production && lines > WARN_FILE_LINES {
             eprintln!("{}: {lines} lines; consider splitting it", file.path);
         }
-        let tests_from = if production { lines } else { 0 };
+        let last_production_line = if production { lines } else { 0 };
         for (name, line, length) in measure_functions(&file.text) {
             functions_seen += 1;
-            let limit = if line <= tests_from {
+            let limit = if line <= last_production_line {
                 MAX_FUNCTION_LINES
             } else {
                 MAX_TEST_FUNCTION_LINES

@@ -14,8 +14,9 @@ use crate::source::{BlankMode, Repository, blank, string_literals};
 pub(crate) fn find_declared(repository: &Repository) -> BTreeMap<String, String> {
     let mut rows = BTreeMap::new();
     for file in repository.rust_files() {
-        let exposes = file.path.starts_with("node/") || file.path.starts_with("replication/src");
-        if !exposes || !file.is_production() {
+        let is_server_code =
+            file.path.starts_with("node/") || file.path.starts_with("replication/src");
+        if !is_server_code || !file.is_production() {
             continue;
         }
         let code = blank(file.production_text(), BlankMode::Comments);

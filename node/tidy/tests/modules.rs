@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use crate::source::{BlankMode, Repository, SourceFile, blank, line_of, words};
 
 pub(crate) fn check_headers(repository: &Repository) -> Vec<String> {
-    let missing = |file: &&&SourceFile| !file.text.starts_with("//! ");
+    let lacks_header = |file: &&&SourceFile| !file.text.starts_with("//! ");
     let rust = repository.rust_files();
-    let name =
+    let to_finding =
         |file: &&SourceFile| format!("{}:1: does not start with a `//!` module doc", file.path);
-    rust.iter().filter(missing).map(name).collect()
+    rust.iter().filter(lacks_header).map(to_finding).collect()
 }
 
 pub(crate) fn check_reachable(repository: &Repository) -> Vec<String> {

@@ -126,12 +126,12 @@ fn parse_validation(root: &Element) -> Result<Attributes, UpstreamError> {
     if !result.is(CAS, "authenticationSuccess") {
         // Use only the code, because the message contains the ticket.
         let code = result.attribute("code").unwrap_or_default();
-        let cause = match code {
+        let kind = match code {
             "INVALID_TICKET" => UpstreamErrorKind::StateLost,
             _ => UpstreamErrorKind::Refused,
         };
         let detail = format!("the CAS server rejected the ticket: {code}");
-        return Err(cause.with_detail(detail).with_display_text(code));
+        return Err(kind.with_detail(detail).with_display_text(code));
     }
     let user = result
         .required_child(CAS, USER_ATTRIBUTE)

@@ -86,7 +86,7 @@ pub struct UpstreamClaims {
     /// The claims or attributes.
     pub attributes: Attributes,
     /// The authentication context, or `acr`.
-    pub context: Option<String>,
+    pub authn_context: Option<String>,
     /// When the user authenticated at the IdP.
     pub authenticated_at: Option<Timestamp>,
     /// Whether the protocol can mark the email address as verified, but the IdP did not.
@@ -99,7 +99,7 @@ pub struct UpstreamClaims {
     pub support_contact: Option<String>,
     /// The error from an optional call, such as userinfo. If set, missing claims are unknown rather
     /// than absent.
-    pub incomplete: Option<String>,
+    pub lookup_error: Option<String>,
 }
 
 pub(crate) const EMAIL_VERIFIED_CLAIMS: [&str; 3] =

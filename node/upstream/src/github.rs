@@ -22,8 +22,8 @@ const EMAIL_CLAIM: &str = "email";
 const MAX_EMAIL_PAGES: usize = 5;
 
 pub(crate) struct GitHubUpstream {
-    site: String,
-    api: String,
+    site_url: String,
+    api_url: String,
     client_id: String,
     secret: Zeroizing<String>,
 }
@@ -39,7 +39,7 @@ impl GitHubUpstream {
     pub(crate) fn load(
         settings: &upstream::GitHubUpstreamConfig,
     ) -> Result<Self, ProviderSettingError> {
-        let (site, api) = match settings.url.as_ref().map(|url| url.trim_end_matches('/')) {
+        let (site_url, api_url) = match settings.url.as_ref().map(|url| url.trim_end_matches('/')) {
             None | Some("https://github.com") => {
                 ("https://github.com", "https://api.github.com".to_owned())
             }
@@ -47,11 +47,11 @@ impl GitHubUpstream {
             Some(url) => (url, format!("{url}/api/v3")),
         };
         Ok(Self {
-            site: site.to_owned(),
-            api: settings
+            site_url: site_url.to_owned(),
+            api_url: settings
                 .api_url
                 .as_ref()
-                .map_or(api, |url| url.trim_end_matches('/').to_owned()),
+                .map_or(api_url, |url| url.trim_end_matches('/').to_owned()),
             client_id: settings.client_id.clone(),
             secret: read_secret("github.client_secret_file", &settings.client_secret_file)?,
         })
@@ -76,7 +76,7 @@ impl GitHubUpstream {
         if request.other_account {
             fields.push(("prompt", "select_account".to_owned()));
         }
-        add_query(&format!("{}/login/oauth/authorize", self.site), &fields).into()
+        add_query(&format!("{}/login/oauth/authorize", self.site_url), &fields).into()
     }
 
     pub(crate) async fn verify_response(
@@ -88,8 +88,8 @@ impl GitHubUpstream {
     ) -> Result<UpstreamClaims, UpstreamError> {
         let started = clock::timer_now();
         let token_request = IdpHttpRequest {
-            url: &format!("{}/login/oauth/access_token", self.site),
-            configured_url: &self.site,
+            url: &format!("{}/login/oauth/access_token", self.site_url),
+            configured_url: &self.site_url,
             form: &[
                 ("client_id", &self.client_id),
                 ("client_secret", &self.secret),
@@ -103,7 +103,7 @@ impl GitHubUpstream {
         let token = tokens.get("access_token").and_then(Value::as_str);
         let token = token.ok_or_else(|| invalid("the IdP returned no token"))?;
         let bearer = Zeroizing::new(format!("Bearer {token}"));
-        let url = format!("{}/user", self.api);
+        let url = format!("{}/user", self.api_url);
         let mut user: Map<String, Value> = context
             .fetch_json("/user", self.api_request(&url, &bearer))
             .await?;
@@ -127,7 +127,7 @@ impl GitHubUpstream {
     fn api_request<'a>(&'a self, url: &'a str, bearer: &'a str) -> IdpHttpRequest<'a> {
         IdpHttpRequest {
             url,
-            configured_url: &self.api,
+            configured_url: &self.api_url,
             authorization: Some(bearer),
             ..IdpHttpRequest::default()
         }
@@ -147,7 +147,7 @@ impl GitHubUpstream {
                 String::new()
             };
             let response = context
-                .send(self.api_request(&format!("{}/user/emails{query}", self.api), bearer))
+                .send(self.api_request(&format!("{}/user/emails{query}", self.api_url), bearer))
                 .await?;
             let addresses: Vec<GitHubEmail> =
                 serde_json::from_slice(&response.body).map_err(|_| {

@@ -17,7 +17,7 @@ pub(crate) const MIN_SECRET_CHARS: usize = 24;
 pub(crate) struct HeaderUpstream {
     settings: upstream::HeaderUpstreamConfig,
     /// Digests are compared in constant time.
-    secret: blake3::Hash,
+    secret_hash: blake3::Hash,
 }
 
 /// Returns the value of a header, or an error if it is repeated.
@@ -47,7 +47,7 @@ impl HeaderUpstream {
         }
         Ok(Self {
             settings: settings.clone(),
-            secret: blake3::hash(secret.as_bytes()),
+            secret_hash: blake3::hash(secret.as_bytes()),
         })
     }
 
@@ -68,7 +68,7 @@ impl HeaderUpstream {
         }
         let presented = single_header(headers, SECRET_HEADER)?
             .map(|presented| blake3::hash(presented.as_bytes()));
-        if presented != Some(self.secret) {
+        if presented != Some(self.secret_hash) {
             return Err(invalid(format!(
                 "the header {SECRET_HEADER} is missing or wrong"
             )));

@@ -12,7 +12,7 @@ use castor_config::upstream::{
 };
 use castor_services::factors::Factor;
 use castor_user::attributes::{self, Attributes};
-use castor_user::name::{has_padding, to_lower_case};
+use castor_user::name::{fold_ascii_case, has_padding};
 use castor_user::{Account, AccountId, SourceAttributes, UnknownCause, UserName, is_reserved};
 use castor_util::boxed;
 
@@ -58,7 +58,7 @@ impl UpstreamProvider {
             if claims.withholds(claim) {
                 Some(UnknownCause::Withheld)
             } else {
-                (claims.incomplete.is_some() && claims.values(claim).is_empty())
+                (claims.lookup_error.is_some() && claims.values(claim).is_empty())
                     .then_some(UnknownCause::SourceDown)
             }
         };
@@ -104,15 +104,15 @@ impl UpstreamProvider {
             return refuse("user: the IdP has not verified the email address".to_owned());
         }
         let value = if settings.lower_case {
-            to_lower_case(value)
+            fold_ascii_case(value)
         } else {
             value.to_owned()
         };
-        let hosted = claims
+        let hosted_domain = claims
             .values("hd")
             .first()
             .filter(|_| self.has_hosted_domains());
-        let domain = scope(&value).or(hosted.map(String::as_str));
+        let domain = scope(&value).or(hosted_domain.map(String::as_str));
         if !settings.domains.is_empty() && !domain.is_some_and(|domain| self.has_domain(domain)) {
             let claim = if self.has_hosted_domains() && scope(&value).is_none() {
                 "hd"
@@ -130,12 +130,12 @@ impl UpstreamProvider {
             if !claims
                 .values(name)
                 .iter()
-                .any(|item| required.contains(item))
+                .any(|claim_value| required.contains(claim_value))
             {
                 return refuse(format!("require: {name} has none of the required values"));
             }
         }
-        let matched = self.pattern.as_ref().map_or(Some(&*value), |pattern| {
+        let matched = self.user_pattern.as_ref().map_or(Some(&*value), |pattern| {
             let groups = pattern.captures(&value)?;
             Some(groups.iter().last()??.as_str())
         });
@@ -272,11 +272,11 @@ impl UpstreamProvider {
     fn map_factor(&self, claims: &UpstreamClaims) -> Option<String> {
         let asserted = match &self.settings.factors_in {
             Some(name) => claims.values(name),
-            None => claims.context.as_slice(),
+            None => claims.authn_context.as_slice(),
         };
         let ids = asserted
             .iter()
-            .filter_map(|item| self.settings.factors.get(item));
+            .filter_map(|context| self.settings.factors.get(context));
         ids.min_by_key(|id| Factor::parse(id)).cloned()
     }
 

@@ -69,7 +69,7 @@ struct UpstreamsInner {
     limiter: UpstreamLoginLimiter,
     trials: Mutex<VecDeque<(String, UpstreamTrial)>>,
     logins: IntCounterVec,
-    fetched: IntGaugeVec,
+    metadata_fetched_at: IntGaugeVec,
     certificate_expiry: IntGaugeVec,
 }
 
@@ -116,7 +116,7 @@ impl Upstreams {
             limiter: UpstreamLoginLimiter::default(),
             trials: Mutex::default(),
             logins,
-            fetched: gauge(
+            metadata_fetched_at: gauge(
                 "castor_upstream_metadata_fetched_timestamp_seconds",
                 "Last fetch of the IdP's metadata or keys; 0 if never.",
             )?,
@@ -230,22 +230,22 @@ impl Upstreams {
     }
 
     fn update_gauges(&self, now: Timestamp) {
-        let seconds = |date: u64| i64::try_from(date / 1000).unwrap_or(i64::MAX);
+        let to_seconds = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
         let states = self.all();
         let states = states
             .iter()
             .map(|provider| (provider.has_background_refresh(), provider.state("", now)));
         let states: Vec<_> = states.collect();
-        self.0.fetched.reset();
+        self.0.metadata_fetched_at.reset();
         self.0.certificate_expiry.reset();
-        for (fetches, state) in states {
-            if fetches {
-                let gauge = self.0.fetched.with_label_values(&[&state.name]);
-                gauge.set(state.fetched.map_or(0, seconds));
+        for (is_refreshed, state) in states {
+            if is_refreshed {
+                let gauge = self.0.metadata_fetched_at.with_label_values(&[&state.name]);
+                gauge.set(state.fetched.map_or(0, to_seconds));
             }
             if let Some(expiry) = state.certificate_expires {
                 let gauge = self.0.certificate_expiry.with_label_values(&[&state.name]);
-                gauge.set(seconds(expiry));
+                gauge.set(to_seconds(expiry));
             }
         }
     }

@@ -60,7 +60,7 @@ pub(crate) fn authorization_code<'a>(
             .ok_or_else(|| invalid("the response has no code"));
     };
     let description = message.single("error_description").unwrap_or(error);
-    let cause = match error {
+    let kind = match error {
         "unmet_authentication_requirements" => UpstreamErrorKind::ContextUnsupported,
         // Keycloak sends this when its login page has expired. A new request succeeds.
         "temporarily_unavailable" if description == "authentication_expired" => {
@@ -79,7 +79,7 @@ pub(crate) fn authorization_code<'a>(
         }
         _ => UpstreamErrorKind::Refused,
     };
-    let failure = cause.with_detail(format!("the IdP returned {error}: {description}"));
+    let failure = kind.with_detail(format!("the IdP returned {error}: {description}"));
     Err(failure.with_display_text(description))
 }
 
@@ -119,7 +119,7 @@ impl OidcUpstream {
 
     async fn fetch(&self, context: &UpstreamContext<'_>) -> Result<OidcMetadata, UpstreamError> {
         let issuer = self.settings.issuer.trim_end_matches('/');
-        let (key, url) = match &self.settings.discovery_url {
+        let (setting, url) = match &self.settings.discovery_url {
             Some(url) => ("discovery_url", url.clone()),
             None => (
                 "issuer",
@@ -131,7 +131,7 @@ impl OidcUpstream {
             ..self.http_request(&url)
         };
         let document: ProviderMetadata = context
-            .fetch_json(&format!("oidc.{key}: {url}"), http_request)
+            .fetch_json(&format!("oidc.{setting}: {url}"), http_request)
             .await?;
         if !document.matches_issuer(issuer) {
             let detail = format!(
@@ -233,13 +233,13 @@ impl OidcUpstream {
         let id_token = token("id_token").ok_or_else(|| invalid("the IdP returned no ID token"))?;
         let nonce = nonce(request);
         let check =
-            |expected: &TokenValidator<'_>| expected.verify_id_token(id_token, Some(&nonce));
+            |validator: &TokenValidator<'_>| validator.verify_id_token(id_token, Some(&nonce));
         let verified = self.verify_token(provider, context, check).await?;
-        let text = |name| verified.string(name).map_err(invalid);
-        let subject = text("sub")?.unwrap_or_default();
+        let string_claim = |name| verified.string(name).map_err(invalid);
+        let subject = string_claim("sub")?.unwrap_or_default();
         let mut claims = UpstreamClaims {
             attributes: flatten_claims(verified.as_map()),
-            context: text("acr")?.map(str::to_owned),
+            authn_context: string_claim("acr")?.map(str::to_owned),
             authenticated_at: verified.timestamp("auth_time").map_err(invalid)?,
             session: RemoteSession {
                 hint: Some(id_token.to_owned())
@@ -249,8 +249,8 @@ impl OidcUpstream {
             aliases: vec![provider.alias(&["sub", subject])],
             ..UpstreamClaims::default()
         };
-        let session = text("sid")?.map(|sid| provider.alias(&["sid", sid]));
-        claims.aliases.extend(session);
+        let session_alias = string_claim("sid")?.map(|sid| provider.alias(&["sid", sid]));
+        claims.aliases.extend(session_alias);
         if let Some((url, token)) = document
             .userinfo_endpoint
             .as_ref()
@@ -325,8 +325,8 @@ impl OidcUpstream {
         let text = context.fetch_text("userinfo", http_request).await?;
         if text.trim().starts_with("ey") {
             let signed = self
-                .verify_token(provider, context, |expected| {
-                    expected.verify_userinfo(text.trim())
+                .verify_token(provider, context, |validator| {
+                    validator.verify_userinfo(text.trim())
                 })
                 .await?;
             return Ok(signed.as_map().clone());
@@ -395,12 +395,12 @@ impl OidcUpstream {
     ) -> Result<UpstreamLogout, UpstreamError> {
         let alias = match (message.single("logout_token"), message.single("sid")) {
             (Some(token), _) => {
-                let check = |expected: &TokenValidator<'_>| expected.verify_logout_token(token);
+                let check = |validator: &TokenValidator<'_>| validator.verify_logout_token(token);
                 let claims = self.verify_token(provider, context, check).await?;
-                let text = |name| claims.string(name).map_err(invalid);
-                match text("sid")? {
+                let string_claim = |name| claims.string(name).map_err(invalid);
+                match string_claim("sid")? {
                     Some(sid) => provider.alias(&["sid", sid]),
-                    None => provider.alias(&["sub", text("sub")?.unwrap_or_default()]),
+                    None => provider.alias(&["sub", string_claim("sub")?.unwrap_or_default()]),
                 }
             }
             // Front-channel requests are unsigned. They are authenticated by the session id, which

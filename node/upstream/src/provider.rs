@@ -44,10 +44,10 @@ const IDP_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct UpstreamProvider {
     /// Its `[[authn.upstream]]` table.
     pub settings: UpstreamConfig,
-    pub(crate) pattern: Option<regex::Regex>,
+    pub(crate) user_pattern: Option<regex::Regex>,
     client: ProtocolClient,
     /// The hash of its files, for detecting changes on reload.
-    digest: blake3::Hash,
+    files_digest: blake3::Hash,
     last_results: Mutex<LastResults>,
 }
 
@@ -134,17 +134,17 @@ impl UpstreamProvider {
         };
         Ok(Self {
             settings: settings.clone(),
-            pattern: settings
+            user_pattern: settings
                 .compile_user_pattern()
                 .map_err(|error| with_name(ProviderSettingError::UserPattern(error)))?,
             client: client.map_err(with_name)?,
-            digest: digest.finalize(),
+            files_digest: digest.finalize(),
             last_results: Mutex::default(),
         })
     }
 
     pub(crate) fn has_same_config(&self, other: &Self) -> bool {
-        self.settings == other.settings && self.digest == other.digest
+        self.settings == other.settings && self.files_digest == other.files_digest
     }
 
     /// Returns the configured name.
@@ -233,7 +233,7 @@ impl UpstreamProvider {
         {
             return Err(failure);
         }
-        claims.incomplete = Some(failure.detail);
+        claims.lookup_error = Some(failure.detail);
         Ok(())
     }
 

@@ -18,7 +18,7 @@ pub struct Url<'a> {
 /// Omits user info, path and query, which may hold secrets.
 impl fmt::Debug for Url<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Url({})", self.root())
+        write!(f, "Url({})", self.raw_origin())
     }
 }
 
@@ -105,14 +105,14 @@ impl<'a> Url<'a> {
     }
 
     /// Returns the scheme, host and port as written. The result is safe to log.
-    pub fn root(&self) -> String {
+    pub fn raw_origin(&self) -> String {
         format!("{}://{}", self.scheme, self.host_and_port())
     }
 
     /// Returns the origin as a browser serializes it: lowercase ASCII, without the default port.
     /// Returns `None` if the host or port is invalid, or the origin is opaque.
     pub fn origin(&self) -> Option<String> {
-        let origin = url::Url::parse(&self.root()).ok()?.origin();
+        let origin = url::Url::parse(&self.raw_origin()).ok()?.origin();
         origin.is_tuple().then(|| origin.ascii_serialization())
     }
 }

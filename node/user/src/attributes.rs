@@ -45,7 +45,7 @@ pub struct UnknownAttribute {
     /// The reason.
     pub cause: UnknownCause,
     /// The results of the conditions that were evaluated while all values were available.
-    pub results: String,
+    pub condition_results: String,
 }
 
 /// Why a session may lack values of an attribute.
@@ -79,7 +79,7 @@ impl UnknownAttribute {
         Self {
             name: name.to_owned(),
             cause,
-            results: String::new(),
+            condition_results: String::new(),
         }
     }
 }
@@ -171,7 +171,7 @@ impl UserAttributes {
         self.unknown
             .iter()
             .filter(covers)
-            .max_by_key(|unknown| unknown.results.len())
+            .max_by_key(|unknown| unknown.condition_results.len())
     }
 
     /// Returns whether an optional source was unavailable.

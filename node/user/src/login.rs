@@ -221,7 +221,7 @@ impl LoginFacts {
     }
 
     /// Records that Duo has allowed the login. Services know Duo by either id.
-    pub fn set_duo(&mut self, configured_id: &str, default_id: &str) {
+    pub fn set_duo_factor(&mut self, configured_id: &str, default_id: &str) {
         self.set_factor(configured_id, FactorProof::Presented);
         if configured_id != default_id {
             self.factor_ids.push(default_id.to_owned());

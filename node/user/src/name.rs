@@ -177,7 +177,7 @@ pub fn has_padding(name: &str) -> bool {
 
 /// Lowercases a name from an IdP. Only ASCII changes, because Unicode would turn the Kelvin sign
 /// into `k`.
-pub fn to_lower_case(name: &str) -> String {
+pub fn fold_ascii_case(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 

@@ -91,7 +91,7 @@ pub fn timer_now() -> tokio::time::Instant {
 }
 
 /// Returns the CPU time that this thread has used, in user and kernel mode.
-pub fn thread_cpu() -> Duration {
+pub fn thread_cpu_time() -> Duration {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::try_from(used).unwrap_or_default()
 }

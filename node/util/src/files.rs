@@ -95,11 +95,11 @@ pub fn write_for_group(
         .mode(mode)
         .open(&temp_path)
         .with_context(|| format!("cannot write {display}"))?;
-    let owned = group.map_or(Ok(()), |_| {
+    let group_result = group.map_or(Ok(()), |_| {
         std::os::unix::fs::fchown(&file, None, group)?;
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))
     });
-    let written = owned
+    let written = group_result
         .and_then(|()| file.write_all(bytes))
         .and_then(|()| file.sync_all())
         .and_then(|()| std::fs::rename(&temp_path, path));

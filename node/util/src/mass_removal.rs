@@ -4,15 +4,15 @@ use std::time::Duration;
 
 /// Removals within this period are counted together.
 pub const REMOVAL_WINDOW: Duration = Duration::from_secs(30);
-/// The share of a list that may vanish at once. Up to [`ALWAYS_PLAUSIBLE`] entries may be removed
+/// The share of a list that may vanish at once. Up to [`MAX_SMALL_REMOVAL`] entries may be removed
 /// regardless of this share.
 const MAX_REMOVED_PERCENT: usize = 20;
-const ALWAYS_PLAUSIBLE: usize = 5;
+const MAX_SMALL_REMOVAL: usize = 5;
 
 /// Returns whether `missing` of `total` entries were plausibly removed on purpose. If not, the list
 /// is probably damaged.
 pub fn is_plausible_removal(missing: usize, total: usize) -> bool {
-    missing <= ALWAYS_PLAUSIBLE || missing * 100 <= total * MAX_REMOVED_PERCENT
+    missing <= MAX_SMALL_REMOVAL || missing * 100 <= total * MAX_REMOVED_PERCENT
 }
 
 #[cfg(test)]

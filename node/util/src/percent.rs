@@ -3,7 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// All characters except the unreserved ones of RFC 3986.
-pub const RESERVED: AsciiSet = NON_ALPHANUMERIC
+pub const ENCODE_SET: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
@@ -11,5 +11,5 @@ pub const RESERVED: AsciiSet = NON_ALPHANUMERIC
 
 /// Encodes a value for a query, a form or a path.
 pub fn encode(value: &str) -> String {
-    utf8_percent_encode(value, &RESERVED).to_string()
+    utf8_percent_encode(value, &ENCODE_SET).to_string()
 }

@@ -46,7 +46,7 @@ pub struct Asset {
 #[derive(Debug)]
 pub struct Assets {
     by_name: BTreeMap<String, Asset>,
-    base: String,
+    url_prefix: String,
 }
 
 impl Assets {
@@ -61,7 +61,7 @@ impl Assets {
     ) -> Result<Self, WebError> {
         let mut assets = Self {
             by_name: BTreeMap::new(),
-            base: format!("{prefix}/assets/"),
+            url_prefix: format!("{prefix}/assets/"),
         };
         let recolor = |svg: &str| svg.replace(PLACEHOLDER_ACCENT, &palette.accent());
         for (name, content) in [
@@ -137,7 +137,7 @@ impl Assets {
     /// Returns the URL of an asset, including its digest.
     pub fn url(&self, name: &str) -> Option<String> {
         let asset = self.by_name.get(name)?;
-        Some(format!("{}{name}?v={}", self.base, asset.digest))
+        Some(format!("{}{name}?v={}", self.url_prefix, asset.digest))
     }
 }
 

@@ -97,9 +97,9 @@ pub fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item =
 
 /// Builds a cookie whose name starts with `__Host-`. Without `max_age_s`, it lasts until the
 /// browser closes.
-pub fn host_cookie(name: &str, value: &str, max_age_s: Option<u64>) -> Option<HeaderValue> {
+pub fn host_cookie(name: &str, value: &str, max_age_secs: Option<u64>) -> Option<HeaderValue> {
     let mut cookie = format!("{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax");
-    cookie.push_str(&max_age(max_age_s));
+    cookie.push_str(&max_age(max_age_secs));
     HeaderValue::try_from(cookie).ok()
 }
 
@@ -168,7 +168,7 @@ impl CookieJar {
         id: &TicketId,
         ring: &KeyRing,
         nonce: Nonce,
-        max_age_s: Option<u64>,
+        max_age_secs: Option<u64>,
         pin: Option<&str>,
         fields: &Fields,
     ) -> Option<HeaderValue> {
@@ -187,7 +187,7 @@ impl CookieJar {
         let text = format!(
             "{NAME}={}{}{}",
             sealed.to_text(),
-            max_age(max_age_s),
+            max_age(max_age_secs),
             self.attributes()
         );
         let mut value = HeaderValue::try_from(text).ok()?;
@@ -202,8 +202,8 @@ impl CookieJar {
 
     /// Returns the header that sets the `warn` cookie, which should last as long as the session
     /// cookie.
-    pub fn set_warn(&self, max_age_s: Option<u64>) -> Option<HeaderValue> {
-        let age = max_age(max_age_s);
+    pub fn set_warn(&self, max_age_secs: Option<u64>) -> Option<HeaderValue> {
+        let age = max_age(max_age_secs);
         HeaderValue::try_from(format!("{WARN}=true{age}{}", self.attributes())).ok()
     }
 

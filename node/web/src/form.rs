@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn falsy_values_are_recognized() {
         let is_true = |form: &str| Form::parse(form.as_bytes()).unwrap().is_truthy("renew");
-        for no in [
+        for query in [
             "",
             "renew",
             "renew=",
@@ -225,16 +225,16 @@ mod tests {
             "renew=no",
             "renew=off",
         ] {
-            assert!(!is_true(no), "{no}");
+            assert!(!is_true(query), "{query}");
         }
-        for yes in [
+        for query in [
             "renew=true",
             "renew=1",
             "renew=x",
             "renew=%ff",
             "renew=false&renew=true",
         ] {
-            assert!(is_true(yes), "{yes}");
+            assert!(is_true(query), "{query}");
         }
     }
 

@@ -8,7 +8,7 @@ use castor_saml::xml::decode;
 use percent_encoding::percent_encode;
 use zeroize::Zeroizing;
 
-use castor_util::percent::RESERVED;
+use castor_util::percent::ENCODE_SET;
 
 /// Returns the boundary if this is a multipart content type.
 fn boundary(content_type: &str) -> Option<&str> {
@@ -67,7 +67,7 @@ pub fn to_urlencoded(content_type: Option<&str>, body: Zeroizing<Vec<u8>>) -> Ze
             let value = file.as_deref().map_or(value, str::as_bytes);
             for (delimiter, text) in [(&b"&"[..], name.as_bytes()), (&b"="[..], value)] {
                 encoded.extend_from_slice(delimiter);
-                for part in percent_encode(text, &RESERVED) {
+                for part in percent_encode(text, &ENCODE_SET) {
                     encoded.extend_from_slice(part.as_bytes());
                 }
             }

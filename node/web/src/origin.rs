@@ -46,12 +46,12 @@ pub fn check_form(headers: &HeaderMap, public_host: Option<&str>, https: bool) -
     let requested = client_ip::host(headers);
     let forwarded = header_text(headers, "x-forwarded-host").unwrap_or_default();
     let mut forwarded = forwarded.split(',').map(str::trim);
-    let same = scheme_and_host(claimed).is_some_and(|(scheme, host)| {
+    let is_same_origin = scheme_and_host(claimed).is_some_and(|(scheme, host)| {
         let is_own_host = [public_host, requested.as_deref()].contains(&Some(&host))
             || forwarded.any(|other| strip_default_port(scheme, other).eq_ignore_ascii_case(&host));
         is_own_host && (scheme == "https" || !(https || Some(&*host) == public_host))
     });
-    if same {
+    if is_same_origin {
         FormOrigin::Own
     } else {
         FormOrigin::Foreign

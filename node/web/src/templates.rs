@@ -81,7 +81,7 @@ const BUILT_IN: [(&str, &str); 27] = [
 pub struct Templates {
     active: Environment<'static>,
     built_in: Environment<'static>,
-    account: Vec<(String, String)>,
+    account_overrides: Vec<(String, String)>,
 }
 
 impl Templates {
@@ -93,13 +93,13 @@ impl Templates {
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
         let built_in = environment(&BUILT_IN)?;
         let mut active = built_in.clone();
-        let mut account = Vec::new();
+        let mut account_overrides = Vec::new();
         if let Some(folder) = folder {
             for (name, source) in read_folder(folder)? {
                 // The prefix keeps these names apart from those of the other templates.
                 match name.strip_prefix("account.") {
-                    Some("html") => account.push((name.clone(), source.clone())),
-                    Some(rest) => account.push((rest.to_owned(), source.clone())),
+                    Some("html") => account_overrides.push((name.clone(), source.clone())),
+                    Some(rest) => account_overrides.push((rest.to_owned(), source.clone())),
                     None => {}
                 }
                 active
@@ -110,14 +110,14 @@ impl Templates {
         Ok(Self {
             active,
             built_in,
-            account,
+            account_overrides,
         })
     }
 
     /// Returns the name and source of each custom template for the account page. Only their syntax
     /// has been checked.
     pub fn account_overrides(&self) -> &[(String, String)] {
-        &self.account
+        &self.account_overrides
     }
 
     /// Renders a page. If a custom template fails, falls back to the built-in one.

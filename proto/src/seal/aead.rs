@@ -67,10 +67,10 @@ fn cipher(key: &[u8; 32], nonce: &Nonce) -> Option<(LessSafeKey, aws_lc_rs::aead
     let (first, last) = nonce.split_first_chunk::<16>()?;
     let subkey: Zeroizing<[u8; 32]> =
         Zeroizing::new(hchacha::<R20>(&(*key).into(), &(*first).into()).into());
-    let mut short = [0; 12];
-    short.get_mut(4..)?.copy_from_slice(last);
+    let mut inner_nonce = [0; 12];
+    inner_nonce.get_mut(4..)?.copy_from_slice(last);
     let key = UnboundKey::new(&CHACHA20_POLY1305, subkey.as_slice()).ok()?;
-    let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(short);
+    let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(inner_nonce);
     Some((LessSafeKey::new(key), nonce))
 }
 

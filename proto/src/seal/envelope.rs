@@ -591,12 +591,12 @@ mod tests {
     fn repeated_or_older_sequence_is_a_replay() {
         let mut guard = ReplayGuard::default();
         for lane in Lane::ALL {
-            let parts = FAST_LANE_STREAMS as u64;
+            let streams = FAST_LANE_STREAMS as u64;
             assert_eq!(guard.accept(lane, 0), Err(OpenError::Replay));
             assert_eq!(guard.accept(lane, 2), Ok(()));
             assert_eq!(guard.accept(lane, 2), Err(OpenError::Replay));
-            assert_eq!(guard.accept(lane, 2 + 2 * parts), Ok(()));
-            assert_eq!(guard.accept(lane, 2 + parts), Err(OpenError::Replay));
+            assert_eq!(guard.accept(lane, 2 + 2 * streams), Ok(()));
+            assert_eq!(guard.accept(lane, 2 + streams), Err(OpenError::Replay));
         }
     }
 

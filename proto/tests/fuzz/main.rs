@@ -15,6 +15,6 @@ mod targets;
 #[test]
 fn stored_inputs_pass_every_target() {
     replay::all(&targets::ALL, Path::new(env!("CARGO_MANIFEST_DIR")));
-    let over_limit = catch_unwind(|| targets::within(1_000, || vec![0u8; 2_000]));
+    let over_limit = catch_unwind(|| targets::with_memory_limit(1_000, || vec![0u8; 2_000]));
     assert!(over_limit.is_err(), "the memory limit is not enforced");
 }

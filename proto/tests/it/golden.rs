@@ -182,12 +182,12 @@ fn every_golden_file_has_a_test() {
             .map(|(name, _)| format!("hello_answer_{name}")),
     );
     assert_eq!(golden_file_names(V1), expected);
-    let newer = samples::messages_v2();
-    let newer = newer.iter().map(|(name, _)| format!("message_{name}"));
-    let newer = newer.chain(std::iter::once("envelope".to_owned()));
-    assert_eq!(golden_file_names(2), newer.collect());
-    let newest = ["envelope", "ticket_with_fields"].map(String::from);
-    assert_eq!(golden_file_names(3), newest.into());
+    let v2_names = samples::messages_v2();
+    let v2_names = v2_names.iter().map(|(name, _)| format!("message_{name}"));
+    let v2_names = v2_names.chain(std::iter::once("envelope".to_owned()));
+    assert_eq!(golden_file_names(2), v2_names.collect());
+    let v3_names = ["envelope", "ticket_with_fields"].map(String::from);
+    assert_eq!(golden_file_names(3), v3_names.into());
 }
 
 fn golden_file_names(version: u16) -> BTreeSet<String> {
@@ -243,8 +243,8 @@ fn messages_with_entries_are_signed_and_detected_by_tag() {
         .into_iter()
         .chain(samples::messages_v2())
     {
-        let encoded = castor_proto::message::is_signed(&codec::encode(&message));
-        assert_eq!(encoded, message.is_signed(), "{name}");
+        let is_signed_by_tag = castor_proto::message::is_signed(&codec::encode(&message));
+        assert_eq!(is_signed_by_tag, message.is_signed(), "{name}");
         let with_entries = [
             "deltas",
             "entries",

@@ -277,8 +277,8 @@ fn fast_messages() -> Vec<(&'static str, PeerMessage)> {
 
 fn stream_messages() -> Vec<(&'static str, PeerMessage)> {
     use PeerMessage as M;
-    let visit = entries().swap_remove(0).services;
-    let services = vec![(TicketKey([1; 16]), visit)];
+    let visits = entries().swap_remove(0).services;
+    let services = vec![(TicketKey([1; 16]), visits)];
     vec![
         ("subscribe", M::Subscribe { nonce: 77, have: 0 }),
         (

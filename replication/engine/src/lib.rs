@@ -53,7 +53,7 @@ pub use bootstrap::start_alone::StartBlocked;
 pub use clock::wall_time::{HostClock, WallOffset};
 pub use config::{Config, DEFAULT_MAX_BYTES, DelayBounds, EngineTuning, MS, Micros};
 pub use consensus::codes::AcceptorSet;
-pub use consensus::single_use::{Code, OneTimeToken, Value};
+pub use consensus::single_use::{Code, OneTimeToken, OneTimeValue};
 pub use consensus::vote_recovery::VoteReport;
 pub use consensus::voters::{
     VoterAction, VoterChangeBlocked, VoterEvent, VoterInput, VoterReplies, VoterStatus,
@@ -575,12 +575,12 @@ impl Engine {
 
     fn expire(&mut self) {
         self.remove_expired();
-        let pause = if self.is_expiry_due() {
+        let delay = if self.is_expiry_due() {
             MS
         } else {
             self.config.ping_interval
         };
-        self.timers.set(self.now.mono + pause, Timer::Expiry);
+        self.timers.set(self.now.mono + delay, Timer::Expiry);
     }
 
     /// Ticket time (rule 10).

@@ -27,7 +27,7 @@ impl Engine {
         let peers = self.peers.iter().map(|peer| PeerStatus {
             node: peer.member.node.clone(),
             member: Some(peer.member.clone()),
-            link: peer.link,
+            link: peer.is_linked,
             reached: self.reaches(peer),
             alive: match peer.gossip {
                 GossipLiveness::Unknown => None,
@@ -46,15 +46,17 @@ impl Engine {
             backlog: if is_bootstrapping(peer.phase) {
                 0
             } else {
-                head.saturating_sub(peer.out.acked)
+                head.saturating_sub(peer.outbound.acked)
             },
-            acked: peer.out.acked,
-            acked_at: peer.out.acked_at,
+            acked: peer.outbound.acked,
+            acked_at: peer.outbound.acked_at,
             applied: peer.inbound.applied,
             applied_at: peer.inbound.applied_at,
             head: peer.inbound.head.max(peer.inbound.applied),
             clock_offset_ms: self.host_offset(peer),
-            wire: peer.link.then_some(peer.wire.unwrap_or(self.config.wire)),
+            wire: peer
+                .is_linked
+                .then_some(peer.wire.unwrap_or(self.config.wire)),
             rtt: (peer.srtt > 0).then_some(peer.srtt),
         });
         EngineStatus {

@@ -29,7 +29,7 @@ pub struct SimSummary {
     /// Number of seeds.
     pub seeds: u64,
     /// Simulated time, microseconds.
-    pub time: u64,
+    pub simulated_time: u64,
     /// Number of requests.
     pub operations: u64,
     /// Number of requests that succeeded.
@@ -37,7 +37,7 @@ pub struct SimSummary {
     /// Number of faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// The longest time to heal, microseconds.
-    pub healed_after: u64,
+    pub max_heal_time: u64,
     /// Comparisons that nodes began.
     pub comparisons: u64,
     /// Tickets that digest rounds had to repair.
@@ -50,7 +50,7 @@ impl SimSummary {
     /// Adds a seed.
     pub fn add(&mut self, outcome: SeedOutcome) {
         self.seeds += 1;
-        self.time += outcome.time;
+        self.simulated_time += outcome.time;
         self.operations += outcome.operations;
         self.successes += outcome.successes;
         self.comparisons += outcome.comparisons;
@@ -61,17 +61,17 @@ impl SimSummary {
         if outcome.violation.is_some() {
             self.violations.push(outcome);
         } else {
-            self.healed_after = self.healed_after.max(outcome.healed_after);
+            self.max_heal_time = self.max_heal_time.max(outcome.healed_after);
         }
     }
 
     /// Simulated time in days.
     pub fn days(&self) -> f64 {
-        self.time as f64 / DAY as f64
+        self.simulated_time as f64 / DAY as f64
     }
 
     fn seconds(&self) -> f64 {
-        (self.time as f64 / 1e6).max(f64::MIN_POSITIVE)
+        (self.simulated_time as f64 / 1e6).max(f64::MIN_POSITIVE)
     }
 
     fn faults(&self) -> u64 {
@@ -80,7 +80,7 @@ impl SimSummary {
 
     /// Returns whether there were enough requests and faults for the simulated time.
     pub fn is_significant(&self) -> bool {
-        has_enough_activity(self.time, self.operations, self.faults())
+        has_enough_activity(self.simulated_time, self.operations, self.faults())
     }
 
     /// The report as text.
@@ -104,7 +104,7 @@ impl SimSummary {
         ));
         lines.push(format!(
             "healed after {:.1} s at the latest; the bound is {} s",
-            self.healed_after as f64 / 1e6,
+            self.max_heal_time as f64 / 1e6,
             MAX_HEAL_TIME / 1_000_000
         ));
         lines.push(format!(
@@ -145,7 +145,7 @@ impl SimSummary {
             "operations": self.operations,
             "granted": self.successes,
             "faults": self.faults,
-            "healed_after_ms": self.healed_after / 1_000,
+            "healed_after_ms": self.max_heal_time / 1_000,
             "comparisons": self.comparisons,
             "round_repairs": self.round_repairs,
             "counts": self.is_significant(),

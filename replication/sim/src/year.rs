@@ -42,7 +42,7 @@ impl YearState {
         }
         let text = std::fs::read_to_string(file)?;
         let value: Value = serde_json::from_str(&text)?;
-        let number = |name: &str| value.get(name).and_then(Value::as_u64);
+        let number = |error_context: &str| value.get(error_context).and_then(Value::as_u64);
         let fields = ["next_seed", "simulated_us", "operations", "faults"].map(number);
         let [Some(next), Some(time), Some(operations), Some(faults)] = fields else {
             anyhow::bail!("not a state that castor-sim has written");
@@ -89,15 +89,15 @@ pub(crate) fn run(
     deadline: Option<Instant>,
     stop: &AtomicBool,
 ) -> anyhow::Result<bool> {
-    let name = || format!("state file {}", file.display());
-    let mut state = YearState::load(file).with_context(name)?;
+    let error_context = || format!("state file {}", file.display());
+    let mut state = YearState::load(file).with_context(error_context)?;
     // Fail early if the file is not writable.
-    state.save(file).with_context(name)?;
+    state.save(file).with_context(error_context)?;
     let first = state.next_seed;
     let mut progress = ProgressDisplay::new(None);
     let mut out_of_order: BTreeMap<u64, SeedOutcome> = BTreeMap::new();
-    let mut violated = None;
-    let mut failure = None;
+    let mut failed_outcome = None;
+    let mut save_error = None;
     let limits = BatchLimits {
         jobs,
         deadline,
@@ -115,7 +115,7 @@ pub(crate) fn run(
             while let Some(outcome) = out_of_order.remove(&state.next_seed) {
                 if outcome.violation.is_some() {
                     stop.store(true, Relaxed);
-                    violated = violated.take().or(Some(outcome));
+                    failed_outcome = failed_outcome.take().or(Some(outcome));
                     return;
                 }
                 state.next_seed += 1;
@@ -123,18 +123,18 @@ pub(crate) fn run(
                 state.operations += outcome.operations;
                 state.faults += outcome.faults.values().sum::<u64>();
             }
-            failure = failure.take().or(state.save(file).err());
-            if state.time >= YEAR || failure.is_some() {
+            save_error = save_error.take().or(state.save(file).err());
+            if state.time >= YEAR || save_error.is_some() {
                 stop.store(true, Relaxed);
             }
             progress.tick(|| state.summary());
         },
     );
     progress.finish();
-    if let Some(failure) = failure {
-        return Err(failure).with_context(name);
+    if let Some(save_error) = save_error {
+        return Err(save_error).with_context(error_context);
     }
-    if let Some(outcome) = &violated {
+    if let Some(outcome) = &failed_outcome {
         format_violation(outcome)
             .iter()
             .for_each(|line| print_result(line));
@@ -144,7 +144,7 @@ pub(crate) fn run(
     if !is_significant {
         print_result("too little happened for these days to count");
     }
-    Ok(violated.is_none() && is_significant)
+    Ok(failed_outcome.is_none() && is_significant)
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub(super) async fn accept_loop(shared: Arc<NetworkState>) {
     let half_open = HandshakeLimiter::default();
     while let Some(incoming) = shared.endpoint.accept().await {
         let from = incoming.remote_address();
-        let Some(slot) = half_open.admit(from, shared.known.contains(&from)) else {
+        let Some(slot) = half_open.admit(from, shared.known_addresses.contains(&from)) else {
             shared.metrics.record_rejection("busy");
             incoming.refuse();
             continue;

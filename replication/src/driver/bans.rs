@@ -20,7 +20,7 @@ impl BanList {
     pub fn refuses(&self, node: &NodeName, joined_at: Option<WallMs>) -> bool {
         self.0
             .get(node)
-            .is_some_and(|since| joined_at <= Some(*since))
+            .is_some_and(|banned_at| joined_at <= Some(*banned_at))
     }
 
     pub(super) fn is_empty(&self) -> bool {

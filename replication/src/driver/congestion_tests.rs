@@ -28,10 +28,10 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy)]
 struct PathParams {
     bytes_per_second: u64,
-    queue: u64,
+    queue_bytes: u64,
     delay: Duration,
     /// Random loss, per 1,000 datagrams.
-    loss: u64,
+    loss_per_mille: u64,
 }
 
 struct OneWayPath {
@@ -62,14 +62,14 @@ impl OneWayPath {
     fn send(&mut self, now: Instant, datagram: Vec<u8>) {
         self.sent += 1;
         let backlog = self.free_at.saturating_duration_since(now);
-        let queue_time = self.transmit_time(self.params.queue as usize);
+        let queue_time = self.transmit_time(self.params.queue_bytes as usize);
         // A linear congruential generator is random enough, and the same in every run.
         self.rng_state = self
             .rng_state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         if backlog + self.transmit_time(datagram.len()) > queue_time
-            || (self.rng_state >> 33) % 1_000 < self.params.loss
+            || (self.rng_state >> 33) % 1_000 < self.params.loss_per_mille
         {
             self.lost += 1;
             return;
@@ -147,7 +147,7 @@ struct Measurement {
     /// Bytes of the flood that arrive, per second.
     bytes_per_second: u64,
     /// Lost datagrams, in percent.
-    lost: u64,
+    loss_percent: u64,
     /// Time from writing a heartbeat to reading it.
     heartbeat_delays: Vec<Duration>,
 }
@@ -240,7 +240,7 @@ fn measure(params: PathParams, factory: Arc<dyn ControllerFactory + Send + Sync>
     traffic.heartbeat_delays.sort_unstable();
     Measurement {
         bytes_per_second: traffic.bytes_read / FLOOD_DURATION.as_secs(),
-        lost: forward.lost * 100 / forward.sent,
+        loss_percent: forward.lost * 100 / forward.sent,
         heartbeat_delays: traffic.heartbeat_delays,
     }
 }
@@ -355,7 +355,7 @@ fn compare(label: &str, params: PathParams) -> [Measurement; 3] {
         println!(
             "{label}, {name}: {} KiB/s, {} % lost, heartbeats p50 {} ms, p99 {} ms, {} of {} late",
             measured.bytes_per_second >> 10,
-            measured.lost,
+            measured.loss_percent,
             measured.heartbeat_percentile(50).as_millis(),
             measured.heartbeat_percentile(99).as_millis(),
             measured.late_heartbeats(),
@@ -367,16 +367,19 @@ fn compare(label: &str, params: PathParams) -> [Measurement; 3] {
 
 const SLOW_PATH: PathParams = PathParams {
     bytes_per_second: 125_000,
-    queue: 16 << 10,
+    queue_bytes: 16 << 10,
     delay: Duration::from_millis(10),
-    loss: 0,
+    loss_per_mille: 0,
 };
 
 #[test]
 fn heartbeats_survive_flood_on_slow_path_with_short_queue() {
     let [cubic, fixed, floored] = compare("1 Mbit/s, queue 16 KiB", SLOW_PATH);
-    assert!(fixed.lost > 40, "the link is not congested: {fixed:?}");
-    assert!(floored.lost < 25, "{floored:?}");
+    assert!(
+        fixed.loss_percent > 40,
+        "the link is not congested: {fixed:?}"
+    );
+    assert!(floored.loss_percent < 25, "{floored:?}");
     assert!(
         floored.late_heartbeats() <= cubic.late_heartbeats() + 2,
         "{floored:?}"
@@ -387,11 +390,11 @@ fn heartbeats_survive_flood_on_slow_path_with_short_queue() {
 #[test]
 fn floor_is_no_worse_than_cubic_on_slow_path_with_long_queue() {
     let params = PathParams {
-        queue: 64 << 10,
+        queue_bytes: 64 << 10,
         ..SLOW_PATH
     };
     let [cubic, _, floored] = compare("1 Mbit/s, queue 64 KiB", params);
-    assert!(floored.lost < 25, "{floored:?}");
+    assert!(floored.loss_percent < 25, "{floored:?}");
     assert!(
         floored.late_heartbeats() <= cubic.late_heartbeats() + 2,
         "{floored:?}"
@@ -402,9 +405,9 @@ fn floor_is_no_worse_than_cubic_on_slow_path_with_long_queue() {
 fn floor_keeps_throughput_with_five_percent_loss() {
     let params = PathParams {
         bytes_per_second: 2_500_000,
-        queue: 256 << 10,
+        queue_bytes: 256 << 10,
         delay: Duration::from_millis(50),
-        loss: 50,
+        loss_per_mille: 50,
     };
     let [cubic, _, floored] = compare("20 Mbit/s, 5 % lost", params);
     assert!(

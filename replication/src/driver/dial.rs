@@ -86,7 +86,7 @@ struct Dialer {
 
 impl Dialer {
     async fn run(mut self) {
-        self.shared.known.insert(self.address);
+        self.shared.known_addresses.insert(self.address);
         while !self.shared.is_stopping() {
             match self.attempt().await {
                 Ok((established, permit)) => {
@@ -112,7 +112,7 @@ impl Dialer {
                     }
                 }
             }
-            let after = self.shared.config.forget_after;
+            let forget_after = self.shared.config.forget_after;
             let now = clock::instant();
             // Mark the seed as silent before the engine forgets the member, so that it is counted
             // as absent throughout (rule 38).
@@ -122,12 +122,12 @@ impl Dialer {
             if self
                 .shared
                 .registry()
-                .expire_address(&self.address, now, after)
+                .expire_address(&self.address, now, forget_after)
             {
                 break;
             }
         }
-        self.shared.known.remove(&self.address);
+        self.shared.known_addresses.remove(&self.address);
     }
 
     fn on_connected(&mut self) {
@@ -264,8 +264,8 @@ impl Dialer {
         match refusal {
             HelloRefusal::NoCommonKey => {
                 // If two nodes without a common key start at the same time, only one of them exits.
-                let is_first = self.shared.advertise() < self.address;
-                let grace = if is_first {
+                let has_lower_address = self.shared.advertise() < self.address;
+                let grace = if has_lower_address {
                     4 * REFUSAL_GRACE
                 } else {
                     2 * REFUSAL_GRACE

@@ -32,15 +32,15 @@ pub struct NetworkEnvironment {
     /// The TLS crypto provider.
     pub provider: Arc<CryptoProvider>,
     /// Whether work may be done on other threads; a deterministic simulation must disable this.
-    pub threads: bool,
+    pub allow_threads: bool,
     /// The size of the socket's receive buffer, or 0 if unknown.
-    pub receive_buffer: Arc<AtomicUsize>,
+    pub receive_buffer_bytes: Arc<AtomicUsize>,
 }
 
 impl NetworkEnvironment {
     /// What an operator should do about a receive buffer that is too small.
     pub(super) fn advice(&self) -> Option<String> {
-        advice(self.receive_buffer.load(Relaxed))
+        advice(self.receive_buffer_bytes.load(Relaxed))
     }
 }
 
@@ -58,12 +58,12 @@ fn advice(bytes: usize) -> Option<String> {
 impl Default for NetworkEnvironment {
     /// Returns the real system's interfaces.
     fn default() -> Self {
-        let receive_buffer = Arc::new(AtomicUsize::new(0));
+        let receive_buffer_bytes = Arc::new(AtomicUsize::new(0));
         Self {
-            bind: bind_udp(Arc::clone(&receive_buffer)),
+            bind: bind_udp(Arc::clone(&receive_buffer_bytes)),
             provider: tls::provider(),
-            threads: true,
-            receive_buffer,
+            allow_threads: true,
+            receive_buffer_bytes,
         }
     }
 }
@@ -132,7 +132,7 @@ mod tests {
         drop(first);
         let second = (environment.bind)("[::]:0".parse().unwrap()).unwrap();
         assert_eq!(second.local_addr().unwrap(), address);
-        assert!(environment.receive_buffer.load(Relaxed) > 0);
+        assert!(environment.receive_buffer_bytes.load(Relaxed) > 0);
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         sender
             .send_to(b"hello", ("127.0.0.1", address.port()))

@@ -223,8 +223,9 @@ impl<T: Transport> EventLoop<'_, T> {
 
     /// Sends the replies and pauses briefly if [`pacing_delay`] calls for it.
     async fn pace(&mut self) {
-        let since = self.engine.last_input_at().saturating_sub(self.sent_at);
-        if let Some(pause) = pacing_delay(self.urgent, since, self.engine.tickets_in_flight()) {
+        let since_send = self.engine.last_input_at().saturating_sub(self.sent_at);
+        if let Some(pause) = pacing_delay(self.urgent, since_send, self.engine.tickets_in_flight())
+        {
             self.send_replies();
             tokio::time::sleep(pause).await;
         }
@@ -663,14 +664,14 @@ mod tests {
         }
         let next = KeyRing::new(Some(key(1)), key(2), None).unwrap();
         handle.set_keyring(Arc::new(next)).await.unwrap();
-        let in_force = async {
+        let keyring_applied = async {
             while handle.keyring().current().id() != KeyId(2) {
                 tokio::task::yield_now().await;
             }
             WAITING - network.capacity()
         };
         let left = tokio::select! {
-            left = in_force => left,
+            left = keyring_applied => left,
             () = event_loop => 0,
         };
         assert!(

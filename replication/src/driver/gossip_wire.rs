@@ -170,7 +170,7 @@ impl<'a> MessageValidator<'a> {
             let start = end - self.rest.len();
             let process = self.process()?;
             let heartbeat = self.u64()?;
-            let _collected = self.version(MAX_SEQUENCE)?;
+            let _gc_version = self.version(MAX_SEQUENCE)?;
             let _newest = self.version(MAX_SEQUENCE)?;
             let name = (process.name.to_owned(), process.generation, process.address);
             if !filter.admit(name, heartbeat, now) {
@@ -189,7 +189,7 @@ impl<'a> MessageValidator<'a> {
             match reader.u8()? {
                 NODE => {
                     max = local.max_version_of(&reader.process()?)?;
-                    let _collected = reader.version(max)?;
+                    let _gc_version = reader.version(max)?;
                     let _from = reader.version(max)?;
                     newest = Some(0);
                 }

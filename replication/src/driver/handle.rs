@@ -102,7 +102,7 @@ pub struct ReplicationHandle {
     pub(super) metrics: Arc<ReplicationMetrics>,
     pub(super) progress: watch::Receiver<NodeMilestones>,
     pub(super) logouts: logout_deliveries::Receiver,
-    pub(super) new_keys: mpsc::Sender<Arc<KeyRing>>,
+    pub(super) keyring_tx: mpsc::Sender<Arc<KeyRing>>,
     pub(super) tuning: watch::Sender<Option<EngineTuning>>,
 }
 
@@ -142,7 +142,7 @@ impl ReplicationHandle {
     }
 
     /// Returns advice for the operator on a problem with this machine, if any.
-    pub fn advice(&self) -> Option<&str> {
+    pub fn receive_buffer_advice(&self) -> Option<&str> {
         self.shared.advice.get().map(String::as_str)
     }
 
@@ -609,7 +609,7 @@ impl ReplicationHandle {
     /// # Errors
     /// Fails if replication has stopped.
     pub async fn set_keyring(&self, ring: Arc<KeyRing>) -> Result<(), ReplicationError> {
-        self.new_keys
+        self.keyring_tx
             .send(ring)
             .await
             .map_err(|_| ReplicationError::Stopped)

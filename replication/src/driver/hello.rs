@@ -241,8 +241,8 @@ async fn validate_response(
     if is_callback_request(wire, &shared.me.node, &member.node) {
         return Err(DialError::CallbackRequested(member.node));
     }
-    let same = previous.filter(|previous| previous.peer.member == member);
-    let queues = same
+    let renewed_link = previous.filter(|previous| previous.peer.member == member);
+    let queues = renewed_link
         .map(|previous| previous.queues.clone())
         .unwrap_or_default();
     Ok(EstablishedLink {

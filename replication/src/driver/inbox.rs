@@ -76,7 +76,7 @@ impl EngineInbox {
             reach_metrics,
         });
         let (jobs, job_queue) = mpsc::channel(MAX_QUEUED_JOBS);
-        let (new_keys, keyrings) = mpsc::channel(4);
+        let (keyring_tx, keyrings) = mpsc::channel(4);
         let (tuning, tuning_rx) = watch::channel(None);
         let (progress, progress_rx) = watch::channel(NodeMilestones::default());
         let (logouts, logout_queue) = mpsc::channel(MAX_QUEUED_LOGOUTS);
@@ -89,7 +89,7 @@ impl EngineInbox {
             metrics: Arc::clone(&metrics),
             progress: progress_rx,
             logouts: Arc::new(Mutex::new(logout_queue)),
-            new_keys,
+            keyring_tx,
             tuning,
         };
         let inbox = Self {
@@ -236,7 +236,7 @@ mod tests {
     #[tokio::test]
     async fn restarted_engine_keeps_sessions_and_settings() {
         let key = ClusterKey::new(KeyId(1), [1; 32].into(), WallMs::ZERO);
-        let longest_ms = 91 * 86_400_000;
+        let raised_lifetime_ms = 91 * 86_400_000;
         let parts = EventLoopParts {
             node: NodeName::parse("n1").unwrap(),
             incarnation: fresh_incarnation().unwrap(),
@@ -252,7 +252,7 @@ mod tests {
         let engine = inbox.build_engine().unwrap();
         let before_panic = async {
             assert!(handle.ready_within(Duration::from_secs(10)).await);
-            let longest = handle.max_lifetime_ms();
+            let initial_lifetime_ms = handle.max_lifetime_ms();
             let limit_one = EngineTuning {
                 expected_nodes: 0,
 
@@ -263,7 +263,7 @@ mod tests {
             handle.tune(limit_one);
             assert_eq!(
                 handle.max_lifetime_ms(),
-                longest,
+                initial_lifetime_ms,
                 "the maximum lifetime never decreases"
             );
             let created = handle.create(session()).await.unwrap();
@@ -298,10 +298,10 @@ mod tests {
 
                 max_entries: 2,
                 logout_on_expiry: false,
-                max_lifetime_ms: longest_ms,
+                max_lifetime_ms: raised_lifetime_ms,
             };
             handle.tune(limit_two);
-            assert_eq!(handle.max_lifetime_ms(), longest_ms);
+            assert_eq!(handle.max_lifetime_ms(), raised_lifetime_ms);
             assert!(handle.create(session()).await.is_ok());
             assert_eq!(handle.store().sessions_of("ada").len(), 2);
         };

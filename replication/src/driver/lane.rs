@@ -207,7 +207,7 @@ impl LaneReader {
         lane: &Arc<Self>,
         envelope: Vec<u8>,
     ) -> Option<Result<Vec<PeerMessage>, ProtocolError>> {
-        let threads = lane.shared.config.environment.threads;
+        let threads = lane.shared.config.environment.allow_threads;
         if envelope.len() < OFFLOAD_THRESHOLD_BYTES || !threads {
             return Some(lane.open(envelope));
         }

@@ -65,15 +65,15 @@ mod tests {
 
     #[test]
     fn grace_period_runs_from_last_message() {
-        let (tracker, start, a) = (LastHeard::default(), clock::instant(), member("a", 1));
-        assert_eq!(tracker.grace_deadline(&a, start, GRACE), None);
-        tracker.record(&a, start);
+        let (tracker, start, peer) = (LastHeard::default(), clock::instant(), member("a", 1));
+        assert_eq!(tracker.grace_deadline(&peer, start, GRACE), None);
+        tracker.record(&peer, start);
         let end = start + GRACE;
         let just_before = end - Duration::from_millis(1);
-        assert_eq!(tracker.grace_deadline(&a, just_before, GRACE), Some(end));
-        assert_eq!(tracker.grace_deadline(&a, end, GRACE), None);
-        tracker.record(&a, just_before);
-        assert!(tracker.grace_deadline(&a, end, GRACE).is_some());
+        assert_eq!(tracker.grace_deadline(&peer, just_before, GRACE), Some(end));
+        assert_eq!(tracker.grace_deadline(&peer, end, GRACE), None);
+        tracker.record(&peer, just_before);
+        assert!(tracker.grace_deadline(&peer, end, GRACE).is_some());
     }
 
     #[test]

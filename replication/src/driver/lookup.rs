@@ -44,29 +44,31 @@ impl ReplicationHandle {
     /// Like [`Self::look_up`], for a key taken from an authenticated value.
     pub async fn look_up_key(&self, key: TicketKey) -> TicketLookup {
         let mut queries = Vec::new();
-        let (mut complete, mut unanimous) = (true, true);
+        let (mut complete, mut all_members_responded) = (true, true);
         loop {
-            let (found, subject) = self.check_locally(&key);
+            let (found, deciding_key) = self.check_locally(&key);
             let wait_for_all = match found {
                 TicketLookup::Unknown => false,
                 TicketLookup::Idle => true,
                 _ => return found,
             };
-            if queries.len() == MAX_PEER_QUERIES || queries.contains(&(subject, wait_for_all)) {
+            if queries.len() == MAX_PEER_QUERIES || queries.contains(&(deciding_key, wait_for_all))
+            {
                 return match found {
                     TicketLookup::Unknown if !complete => TicketLookup::Unreachable,
-                    _ if !unanimous => TicketLookup::Inconclusive,
+                    _ if !all_members_responded => TicketLookup::Inconclusive,
                     found => found,
                 };
             }
-            queries.push((subject, wait_for_all));
+            queries.push((deciding_key, wait_for_all));
             let command = Command::Find {
-                key: subject,
+                key: deciding_key,
                 wait_for_all,
             };
             let reply = self.execute(command).await;
             complete &= matches!(reply, Ok(Reply::Found { complete: true, .. }));
-            unanimous &= complete && matches!(reply, Ok(Reply::Found { absent: 0, .. }));
+            all_members_responded &=
+                complete && matches!(reply, Ok(Reply::Found { absent: 0, .. }));
         }
     }
 

@@ -20,7 +20,7 @@ const BUCKETS: &[f64] = &[
     0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
 ];
 
-const OUTCOMES: [&str; 7] = [
+const CLAIM_OUTCOMES: [&str; 7] = [
     "won",
     "lost",
     "replayed",
@@ -52,7 +52,7 @@ pub struct ReplicationMetrics {
     counters: Vec<(IntCounter, ReadCounter)>,
     bootstrap_duration: Gauge,
     operations: IntGauge,
-    failures: IntGauge,
+    failure_counters: IntGauge,
     last_scrape: Mutex<LastScrape>,
 }
 
@@ -64,7 +64,7 @@ const MEMBER_STATES: [&str; 5] = ["ready", "bootstrapping", "draining", "dead", 
 struct LastScrape {
     peers: BTreeSet<String>,
     counters: Vec<u64>,
-    claims: [u64; OUTCOMES.len()],
+    claims: [u64; CLAIM_OUTCOMES.len()],
 }
 
 /// Makes metrics and registers them.
@@ -88,7 +88,7 @@ impl Registrar<'_> {
     }
 
     fn divergence(&self) -> MetricResult<IntCounterVec> {
-        self.counters(
+        self.counter_vec(
             "castor_replication_divergence_total",
             "Tickets that differed from the peer's for no known reason. Must stay 0.",
             &["peer"],
@@ -110,7 +110,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn failures(&self) -> MetricResult<IntGauge> {
+    fn failure_counters(&self) -> MetricResult<IntGauge> {
         self.int_gauge(
             "castor_replication_failure_counters",
             "Failed-login counters; at most 100,000. Replicated.",
@@ -134,7 +134,7 @@ impl Registrar<'_> {
     }
 
     fn members(&self) -> MetricResult<IntGaugeVec> {
-        self.int_gauges(
+        self.int_gauge_vec(
             "castor_cluster_members",
             "Members including this node: `ready`, `bootstrapping`, `draining`, `dead` or \
              `unknown`.",
@@ -143,7 +143,7 @@ impl Registrar<'_> {
     }
 
     fn upgrade(&self) -> MetricResult<IntGaugeVec> {
-        self.int_gauges(
+        self.int_gauge_vec(
             "castor_cluster_upgrade_state",
             "1 for the current upgrade state: `none` (never had an older release), `open` \
              (rollback is possible) or `finished` (by `castor upgrade finish`). Replicated.",
@@ -152,7 +152,7 @@ impl Registrar<'_> {
     }
 
     fn tickets_limit(&self) -> MetricResult<IntGaugeVec> {
-        self.int_gauges(
+        self.int_gauge_vec(
             "castor_tickets_limit",
             "The setting `tickets.max_sessions`, which limits `tgt` and `pgt` separately. \
              Replicated.",
@@ -168,11 +168,11 @@ impl Registrar<'_> {
         self.add(IntGauge::new(name, help))
     }
 
-    fn gauges(&self, name: &str, help: &str, label: &str) -> MetricResult<GaugeVec> {
+    fn gauge_vec(&self, name: &str, help: &str, label: &str) -> MetricResult<GaugeVec> {
         self.add(GaugeVec::new(Opts::new(name, help), &[label]))
     }
 
-    fn int_gauges(&self, name: &str, help: &str, label: &str) -> MetricResult<IntGaugeVec> {
+    fn int_gauge_vec(&self, name: &str, help: &str, label: &str) -> MetricResult<IntGaugeVec> {
         self.add(IntGaugeVec::new(Opts::new(name, help), &[label]))
     }
 
@@ -180,7 +180,7 @@ impl Registrar<'_> {
         self.add(IntCounter::new(name, help))
     }
 
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> MetricResult<IntCounterVec> {
+    fn counter_vec(&self, name: &str, help: &str, labels: &[&str]) -> MetricResult<IntCounterVec> {
         self.add(IntCounterVec::new(Opts::new(name, help), labels))
     }
 
@@ -189,7 +189,7 @@ impl Registrar<'_> {
         self.add(Histogram::with_opts(options))
     }
 
-    fn histograms(&self, name: &str, help: &str) -> MetricResult<HistogramVec> {
+    fn peer_histogram_vec(&self, name: &str, help: &str) -> MetricResult<HistogramVec> {
         let options = HistogramOpts::new(name, help).buckets(BUCKETS.to_vec());
         self.add(HistogramVec::new(options, &["peer"]))
     }
@@ -297,67 +297,68 @@ impl ReplicationMetrics {
     /// # Errors
     /// Fails if a metric is already registered.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let add = Registrar { registry };
+        let registrar = Registrar { registry };
         Ok(Self {
-            counters: add.engine_counters()?,
-            lag: add.gauges(
+            counters: registrar.engine_counters()?,
+            lag: registrar.gauge_vec(
                 "castor_replication_lag_seconds",
                 "Age of the oldest unacknowledged delta; 0 if none.",
                 "peer",
             )?,
-            backlog: add.int_gauges(
+            backlog: registrar.int_gauge_vec(
                 "castor_replication_backlog_deltas",
                 "Unacknowledged deltas.",
                 "peer",
             )?,
-            ack_duration: add.histograms(
+            ack_duration: registrar.peer_histogram_vec(
                 "castor_replication_ack_duration_seconds",
                 "Time from a change to its acknowledgement.",
             )?,
-            deltas: add.counters(
+            deltas: registrar.counter_vec(
                 "castor_replication_deltas_total",
                 "Deltas `sent` or `received`, including retransmissions.",
                 &["peer", "direction"],
             )?,
-            repairs: add.counters(
+            repairs: registrar.counter_vec(
                 "castor_replication_repairs_total",
                 "Rounds that repaired a difference.",
                 &["peer"],
             )?,
-            divergence: add.divergence()?,
-            logouts_dropped: add.logouts_dropped()?,
-            clock_offset: add.gauges(
+            divergence: registrar.divergence()?,
+            logouts_dropped: registrar.logouts_dropped()?,
+            clock_offset: registrar.gauge_vec(
                 "castor_cluster_clock_offset_seconds",
                 "The peer's host clock minus this host's.",
                 "peer",
             )?,
-            members: add.members()?,
-            upgrade: add.upgrade()?,
-            tickets_limit: add.tickets_limit()?,
-            tickets: add.int_gauges(
+            members: registrar.members()?,
+            upgrade: registrar.upgrade()?,
+            tickets_limit: registrar.tickets_limit()?,
+            tickets: registrar.int_gauge_vec(
                 "castor_tickets",
                 "Live tickets. A PGT is included until it expires, even after its session ends. \
                  Replicated.",
                 "kind",
             )?,
-            store_bytes: add.int_gauge(
+            store_bytes: registrar.int_gauge(
                 "castor_ticket_store_bytes",
                 "Estimated memory of the ticket registry. Replicated.",
             )?,
-            shared_urls: add.shared_urls()?,
-            shared_url_bytes: add.shared_url_bytes()?,
-            claims: add.counters(
+            shared_urls: registrar.shared_urls()?,
+            shared_url_bytes: registrar.shared_url_bytes()?,
+            claims: registrar.counter_vec(
                 "castor_claims_total",
                 "Claims: attempts to consume a single-use ticket or one-time code.",
                 &["outcome"],
             )?,
-            claim_duration: add.histogram("castor_claim_duration_seconds", "Claim duration.")?,
-            bootstrap_duration: add.gauge(
+            claim_duration: registrar
+                .histogram("castor_claim_duration_seconds", "Claim duration.")?,
+            bootstrap_duration: registrar.gauge(
                 "castor_bootstrap_duration_seconds",
                 "Duration of the initial sync, so far or in total.",
             )?,
-            operations: add.operations()?,
-            failures: add.failures()?,
+            operations: registrar.operations()?,
+            failure_counters: registrar.failure_counters()?,
             last_scrape: Mutex::new(LastScrape {
                 counters: vec![0; ENGINE_COUNTERS.len()],
                 ..LastScrape::default()
@@ -417,7 +418,7 @@ impl ReplicationMetrics {
         self.operations
             .set(i64::try_from(status.operations).unwrap_or(i64::MAX));
         let failures = store.failures().len();
-        self.failures
+        self.failure_counters
             .set(i64::try_from(failures).unwrap_or(i64::MAX));
         for ((counter, read), last) in self.counters.iter().zip(previous.counters.iter_mut()) {
             advance(counter, last, read(stats));
@@ -431,7 +432,7 @@ impl ReplicationMetrics {
             &stats.claims_unknown,
             &stats.claims_no_quorum,
         ];
-        for ((name, current), last) in OUTCOMES
+        for ((name, current), last) in CLAIM_OUTCOMES
             .iter()
             .zip(outcomes)
             .zip(previous.claims.iter_mut())

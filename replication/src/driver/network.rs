@@ -118,7 +118,7 @@ impl Network {
         let provider = &config.environment.provider;
         let credentials = credentials(identity, provider)?;
         let keys = EndpointKeys::derive(&ring, &config.me.node);
-        let known = KnownAddresses::default();
+        let known_addresses = KnownAddresses::default();
         let fuse = PanicFuse::default();
         let server = ServerConfig::clone(&credentials.server);
         let bind_error = |source| NetworkStartError::Bind {
@@ -130,7 +130,7 @@ impl Network {
             config.listen,
             server,
             &keys,
-            known.clone(),
+            known_addresses.clone(),
             metrics.clone(),
             fuse.clone(),
         )
@@ -149,7 +149,7 @@ impl Network {
             cluster_tag: ClusterTag::from_name(identity.cluster()),
             advertise: watch::channel(advertise).0,
             endpoint,
-            known,
+            known_addresses,
             metrics,
             ring: ArcSwap::new(ring),
             credentials: watch::channel(Arc::new(credentials)).0,
@@ -170,7 +170,7 @@ impl Network {
             removals: watch::channel(PublishedRemovals::default()).0,
             events,
             sequences: Default::default(),
-            logged: Mutex::default(),
+            last_logged_at: Mutex::default(),
             config,
         });
         let fuse = &shared.fuse;

@@ -114,7 +114,7 @@ pub(super) struct PeerEntry {
     /// [`PeerIdentity::joined_at`] of its last link.
     joined_at: Option<WallMs>,
     pub(super) incoming: Option<InboundLink>,
-    pub(super) guard: Arc<Mutex<ReplayGuard>>,
+    pub(super) replay_guard: Arc<Mutex<ReplayGuard>>,
 }
 
 impl PeerEntry {
@@ -126,7 +126,7 @@ impl PeerEntry {
             reported: false,
             joined_at: None,
             incoming: None,
-            guard: Arc::default(),
+            replay_guard: Arc::default(),
         }
     }
 
@@ -303,7 +303,7 @@ impl LinkRegistry {
         };
         peer.joined_at = link.peer.joined_at;
         peer.outgoing = Some(link);
-        self.count_links();
+        self.publish_link_count();
         true
     }
 
@@ -320,7 +320,7 @@ impl LinkRegistry {
         }
         peer.reported = false;
         if peer.outgoing.take().is_some() {
-            self.count_links();
+            self.publish_link_count();
         }
         true
     }
@@ -336,7 +336,7 @@ impl LinkRegistry {
         let peer = self.entry(member, advertise)?;
         peer.advertise = advertise;
         peer.incoming = Some(link);
-        Some(Arc::clone(&peer.guard))
+        Some(Arc::clone(&peer.replay_guard))
     }
 
     /// Returns the existing inbound link from `member`.
@@ -408,11 +408,11 @@ impl LinkRegistry {
     fn forget_peer(&mut self, node: &NodeName) {
         let gone = self.peers.remove(node);
         if gone.is_some_and(|gone| gone.outgoing.is_some()) {
-            self.count_links();
+            self.publish_link_count();
         }
     }
 
-    fn count_links(&self) {
+    fn publish_link_count(&self) {
         let linked = self
             .peers
             .values()

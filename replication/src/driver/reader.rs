@@ -53,7 +53,7 @@ pub(super) struct ConnectionReader {
     shared: Arc<NetworkState>,
     connection: Connection,
     peer: PeerIdentity,
-    guard: Arc<Mutex<ReplayGuard>>,
+    replay_guard: Arc<Mutex<ReplayGuard>>,
     progress: watch::Sender<LaneProgress>,
     /// The connection that this one takes over from.
     previous: Option<InboundLink>,
@@ -89,13 +89,13 @@ impl ConnectionReader {
         };
         let mut registry = shared.registry();
         let previous = registry.incoming(&peer.member);
-        let guard = registry.add_incoming(&peer.member, peer.advertise, link)?;
+        let replay_guard = registry.add_incoming(&peer.member, peer.advertise, link)?;
         drop(registry);
         Some(Self {
             shared: Arc::clone(shared),
             connection: connection.clone(),
             peer: peer.clone(),
-            guard,
+            replay_guard,
             progress,
             previous,
             is_inbound,
@@ -145,10 +145,10 @@ impl ConnectionReader {
         // A peer that has lost the connection resets it when the probe arrives; no task waits for
         // the answer.
         tasks.spawn(async move { any_responds(&[connection]).await });
-        let read = previous.read_to_end(HANDOVER_TIMEOUT).await;
+        let was_fully_read = previous.read_to_end(HANDOVER_TIMEOUT).await;
         // A shared connection is closed by the node that opened it, after both directions have been
         // read.
-        if !read || !wire.has_one_connection() || !self.is_inbound {
+        if !was_fully_read || !wire.has_one_connection() || !self.is_inbound {
             previous.connection.close(CODE_REPLACED, b"replaced");
             // What had arrived by then is still read.
             previous.read_to_end(Duration::MAX).await;
@@ -222,7 +222,7 @@ impl ConnectionReader {
             version: self.peer.wire,
             key: self.peer.key,
             link: self.peer.link,
-            guard: Arc::clone(&self.guard),
+            guard: Arc::clone(&self.replay_guard),
             received: self.shared.metrics.traffic(node, "received"),
         };
         let progress = self.progress.clone();

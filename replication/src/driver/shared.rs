@@ -74,7 +74,7 @@ pub(super) struct NetworkState {
     /// Where peers reach this node.
     pub(super) advertise: watch::Sender<SocketAddr>,
     pub(super) endpoint: Endpoint,
-    pub(super) known: KnownAddresses,
+    pub(super) known_addresses: KnownAddresses,
     pub(super) metrics: LinkMetrics,
     pub(super) ring: ArcSwap<KeyRing>,
     pub(super) credentials: watch::Sender<Arc<LinkCredentials>>,
@@ -101,7 +101,7 @@ pub(super) struct NetworkState {
     pub(super) events: mpsc::Sender<NetEvent>,
     pub(super) sequences: [AtomicU64; Lane::ALL.len()],
     /// When a refusal for each reason was last logged.
-    pub(super) logged: Mutex<HashMap<&'static str, Instant>>,
+    pub(super) last_logged_at: Mutex<HashMap<&'static str, Instant>>,
 }
 
 impl NetworkState {
@@ -203,7 +203,10 @@ impl NetworkState {
     /// the log. Metrics still count every refusal.
     pub(super) fn should_log(&self, reason: &'static str) -> bool {
         let now = clock::instant();
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self
+            .last_logged_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let due = logged
             .get(reason)
             .is_none_or(|last| now.duration_since(*last) > LOG_INTERVAL);

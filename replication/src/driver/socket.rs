@@ -54,7 +54,7 @@ impl KnownAddresses {
 pub(super) struct CountingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     ids: HashedConnectionIdGenerator,
-    known: KnownAddresses,
+    known_addresses: KnownAddresses,
     metrics: LinkMetrics,
 }
 
@@ -62,20 +62,20 @@ impl CountingSocket {
     pub(super) fn new(
         inner: Arc<dyn AsyncUdpSocket>,
         id_key: u64,
-        known: KnownAddresses,
+        known_addresses: KnownAddresses,
         metrics: LinkMetrics,
     ) -> Self {
         let ids = HashedConnectionIdGenerator::from_key(id_key);
         Self {
             inner,
             ids,
-            known,
+            known_addresses,
             metrics,
         }
     }
 
-    fn count(&self, from: SocketAddr, datagram: &[u8]) {
-        if self.is_junk(datagram) && !self.known.contains(&from) {
+    fn count_if_junk(&self, from: SocketAddr, datagram: &[u8]) {
+        if self.is_junk(datagram) && !self.known_addresses.contains(&from) {
             self.metrics.record_rejection("junk");
         }
     }
@@ -129,7 +129,7 @@ impl AsyncUdpSocket for CountingSocket {
                 let filled = buf.get(..meta.len).unwrap_or_default();
                 // One buffer may hold several datagrams of one size.
                 for datagram in filled.chunks(meta.stride.max(1)) {
-                    self.count(meta.addr, datagram);
+                    self.count_if_junk(meta.addr, datagram);
                 }
             }
         }

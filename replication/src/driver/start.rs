@@ -374,7 +374,7 @@ impl Supervisor {
     fn check_receive_buffer(&self) {
         let environment = &self.config.environment;
         self.metrics
-            .set_receive_buffer(environment.receive_buffer.load(Relaxed));
+            .set_receive_buffer(environment.receive_buffer_bytes.load(Relaxed));
         if let Some(advice) = environment.advice()
             && self.inbox.shared.advice.set(advice.clone()).is_ok()
         {

@@ -143,8 +143,8 @@ impl NodeIdentity {
         let chain = certificates(pem.certificate)?;
         let leaf = chain.first().ok_or(IdentityError::NoCertificate)?;
         let key = PrivateKeyDer::from_pem_slice(pem.key).map_err(|_| IdentityError::NoKey)?;
-        let cas = certificates(pem.ca)?;
-        if cas.is_empty() {
+        let ca_certificates = certificates(pem.ca)?;
+        if ca_certificates.is_empty() {
             return Err(IdentityError::NoCa);
         }
         let details = CertificateDetails::read(leaf)?;
@@ -155,7 +155,7 @@ impl NodeIdentity {
             return Err(IdentityError::KeyMismatch);
         }
         details.check_time(now)?;
-        verify_chain(&chain, &cas, now)?;
+        verify_chain(&chain, &ca_certificates, now)?;
         for name in [cluster_host(cluster), node_host(cluster, node)] {
             if !details.names.contains(&name) {
                 return Err(IdentityError::MissingName { name });
@@ -165,7 +165,7 @@ impl NodeIdentity {
             return Err(IdentityError::SeveralNodes(count));
         }
         let mut roots = RootCertStore::empty();
-        for ca in cas {
+        for ca in ca_certificates {
             roots
                 .add(ca)
                 .map_err(|error| IdentityError::Unusable(error.to_string()))?;
@@ -374,11 +374,11 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityErro
 /// and client authentication.
 fn verify_chain(
     chain: &[CertificateDer<'_>],
-    cas: &[CertificateDer<'_>],
+    ca_certificates: &[CertificateDer<'_>],
     now: WallMs,
 ) -> Result<(), IdentityError> {
     let unusable = |error: webpki::Error| IdentityError::Unusable(error.to_string());
-    let anchors: Vec<TrustAnchor<'_>> = cas
+    let anchors: Vec<TrustAnchor<'_>> = ca_certificates
         .iter()
         .map(webpki::anchor_from_trusted_cert)
         .collect::<Result<_, _>>()

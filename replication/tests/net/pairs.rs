@@ -32,16 +32,16 @@ fn start(
     node: &str,
     address: SocketAddr,
     seeds: &[SocketAddr],
-    newest: WireVersion,
+    max_wire: WireVersion,
 ) -> TestProcess {
-    fixture.start_with(config(node, address, seeds, newest))
+    fixture.start_with(config(node, address, seeds, max_wire))
 }
 
 fn config(
     node: &str,
     address: SocketAddr,
     seeds: &[SocketAddr],
-    newest: WireVersion,
+    max_wire: WireVersion,
 ) -> NetworkConfig {
     let me = Member {
         node: name(node),
@@ -49,7 +49,7 @@ fn config(
     };
     let seeds = seeds.iter().map(SocketAddr::to_string).collect();
     let mut config = NetworkConfig::new(me, address, address, seeds);
-    config.wire = VersionRange::capped(Some(newest.number()));
+    config.wire = VersionRange::capped(Some(max_wire.number()));
     config
 }
 
@@ -264,11 +264,11 @@ fn node_without_seeds_is_found_after_restart() {
 }
 
 /// Renews certificates while both nodes send; no message may be lost, duplicated or reordered.
-fn check_renewal(newest: WireVersion, connections: usize, renewed: &[usize]) {
+fn check_renewal(max_wire: WireVersion, connections: usize, renewed: &[usize]) {
     let fixture = NetFixture::new("blue");
     let loopback = ([127, 0, 0, 1], 0).into();
-    let first = start(&fixture, "n1", loopback, &[], newest);
-    let second = start(&fixture, "n2", loopback, &[first.address()], newest);
+    let first = start(&fixture, "n1", loopback, &[], max_wire);
+    let second = start(&fixture, "n2", loopback, &[first.address()], max_wire);
     let mut nodes = [first, second];
     assert_linked(&mut nodes, connections);
     let members = nodes.each_ref().map(|node| node.me.clone());

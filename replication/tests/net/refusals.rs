@@ -475,7 +475,7 @@ fn repeated_invalid_envelopes_are_reported_once() {
 fn stream_violations_close_only_that_link() {
     let fixture = NetFixture::new("blue");
     let mut nodes = fixture.cluster(2);
-    let closed = |raw: &RawPeer| {
+    let wait_closed = |raw: &RawPeer| {
         let closing = async { tokio::time::timeout(TIMEOUT, raw.connection.closed()).await };
         runtime().block_on(closing).unwrap();
     };
@@ -485,13 +485,13 @@ fn stream_violations_close_only_that_link() {
     let mut lane = raw.open(Lane::Stream as u8);
     raw.write(&mut lane, &header(3, u32::MAX));
     nodes[0].expect_rejections("oversize", 1);
-    closed(&raw);
+    wait_closed(&raw);
 
     let raw = RawPeer::join(&fixture, "m9", address);
     let _lane = raw.open(Lane::Stream as u8);
     let _again = raw.open(Lane::Stream as u8);
     nodes[0].expect_rejections("stream", 1);
-    closed(&raw);
+    wait_closed(&raw);
 
     let raw = RawPeer::join(&fixture, "m9", address);
     let mut gossip = raw.open(255);
@@ -499,7 +499,7 @@ fn stream_violations_close_only_that_link() {
     junk.extend_from_slice(b"hello");
     raw.write(&mut gossip, &junk);
     nodes[0].expect_rejections("gossip", 1);
-    closed(&raw);
+    wait_closed(&raw);
     assert_healthy(&mut nodes);
 }
 

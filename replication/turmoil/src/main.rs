@@ -68,10 +68,10 @@ fn run_one(seed: u64, trace: bool) -> Result<bool, BoxError> {
         "seed {seed} events {} {} datagrams {} {} simulated {} calls {} valid {} refused {} \
          unanswered {}",
         outcome.counts.events,
-        outcome.events,
+        outcome.events_digest,
         outcome.counts.datagrams,
-        outcome.datagrams,
-        outcome.simulated,
+        outcome.datagrams_digest,
+        outcome.simulated_ms,
         outcome.calls,
         outcome.valid,
         outcome.refused,

@@ -55,32 +55,32 @@ impl TurmoilNode {
         address: IpAddr,
         files: Rc<ConfigFiles>,
     ) -> Result<Self, BoxError> {
-        let since = turmoil::sim_elapsed().unwrap_or_default();
-        let wall = WallMs::from_millis(START_WALL_MS + u64::try_from(since.as_millis())?);
+        let elapsed = turmoil::sim_elapsed().unwrap_or_default();
+        let wall = WallMs::from_millis(START_WALL_MS + u64::try_from(elapsed.as_millis())?);
         let wall_clock = WallClock::manual(wall);
-        let checked = load_config(index, &files, &wall_clock)?;
+        let inputs = load_inputs(index, &files, &wall_clock)?;
         let metrics = Metrics::new(castor_proto::version::CURRENT.number())?;
         let registry = metrics.registry().clone();
         // Bind before joining the cluster, as the server does.
         let listener = tcp::listen(HTTP_PORT).await?;
 
         let advertise = SocketAddr::new(address, PEER_PORT);
-        let (mut net, parts) = replica::plan(&checked, advertise, &registry)?;
+        let (mut net, parts) = replica::build_replica_parts(&inputs, advertise, &registry)?;
         net.generation = wall.as_millis();
         net.environment = NetworkEnvironment {
             bind: Arc::new(socket::bind),
             provider: provider::provider(),
-            threads: false,
-            receive_buffer: Arc::default(),
+            allow_threads: false,
+            receive_buffer_bytes: Arc::default(),
         };
-        let links = LinkMetrics::register(&registry)?;
-        let ring = Arc::clone(checked.keys.ring());
-        let (network, events) = Network::start(net, &checked.identity, ring, links).await?;
+        let link_metrics = LinkMetrics::register(&registry)?;
+        let ring = Arc::clone(inputs.keys.ring());
+        let (network, events) = Network::start(net, &inputs.identity, ring, link_metrics).await?;
         let (handle, event_loop) =
             assemble(parts, network.clone(), events, Clock::simulated(wall))?;
         tokio::spawn(event_loop);
 
-        let audit = open_audit(&checked, listener.listen(), &wall_clock, &metrics)?;
+        let audit = open_audit(&inputs, listener.listen(), &wall_clock, &metrics)?;
         let base = BaseComponents {
             voter_file: None,
             handle: handle.clone(),
@@ -91,12 +91,12 @@ impl TurmoilNode {
             clock: wall_clock,
             rng: Rng::system(),
             logging: None,
-            mail_pauses: &[],
+            mail_retry_delays: &[],
         };
-        let routers = Assembly::new(&checked, base)?.routers;
+        let routers = Assembly::new(&inputs, base)?.routers;
         let options = ListenerOptions {
             name: "http",
-            limits: ListenerLimits::from(&checked.loaded.config.http),
+            limits: ListenerLimits::from(&inputs.loaded.config.http),
             tls: None,
             closing: close_when_draining(&routers.health),
             admission: None,
@@ -120,20 +120,20 @@ impl TurmoilNode {
 }
 
 /// Reads the files of a node as the server does, but without the threads that check passwords.
-fn load_config(
+fn load_inputs(
     index: usize,
     files: &ConfigFiles,
     clock: &WallClock,
 ) -> Result<NodeInputs, BoxError> {
     let rng = Rng::system();
     let loaded = config::load(&files.sources(index))?;
-    let mut checked = castor_preflight::check(loaded, clock, &rng)
+    let mut inputs = castor_preflight::check(loaded, clock, &rng)
         .map_err(|problems| problem::format_lines(&problems))?;
     let pool = Arc::new(HashPool::inline());
-    let key = DummyHashKey::from_keyring(checked.keys.ring());
+    let key = DummyHashKey::from_keyring(inputs.keys.ring());
     let users = FileAuthenticator::open(files.path("users.toml"), pool, key, rng)?;
-    checked.users = Arc::new(users);
-    Ok(checked)
+    inputs.users = Arc::new(users);
+    Ok(inputs)
 }
 
 /// Sleeps in simulated time.

@@ -27,11 +27,11 @@ const MAX_DURATION: Duration = Duration::from_secs(60);
 
 /// The result of a run.
 pub struct RunResult {
-    pub events: String,
-    pub datagrams: String,
+    pub events_digest: String,
+    pub datagrams_digest: String,
     pub counts: trace::TraceCounts,
     /// Duration in simulated milliseconds.
-    pub simulated: u64,
+    pub simulated_ms: u64,
     pub calls: u64,
     pub valid: u64,
     pub refused: u64,
@@ -57,15 +57,15 @@ fn fault_schedule() -> Vec<(Duration, FaultAction)> {
     let mut time = 5_000 + random::below(1_500);
     for _ in 0..2 {
         let victim = random::below(NODES as u64) as usize;
-        let length = 1_000 + random::below(6_000);
+        let duration_ms = 1_000 + random::below(6_000);
         let (action, revert) = match random::below(4) {
             0 => (FaultAction::Cut(victim, false), FaultAction::Heal(victim)),
             1 => (FaultAction::Cut(victim, true), FaultAction::Heal(victim)),
             _ => (FaultAction::Crash(victim), FaultAction::Bounce(victim)),
         };
         schedule.push((at(time), action));
-        schedule.push((at(time + length), revert));
-        time += length + 1_000 + random::below(2_000);
+        schedule.push((at(time + duration_ms), revert));
+        time += duration_ms + 1_000 + random::below(2_000);
     }
     schedule
 }
@@ -182,15 +182,15 @@ pub fn run(seed: u64, print: bool) -> Result<RunResult, BoxError> {
     }
     sim.client("people", run_users(Rc::clone(&state)));
     drive(&mut sim, &state)?;
-    let simulated = u64::try_from(sim.elapsed().as_millis())?;
+    let simulated_ms = u64::try_from(sim.elapsed().as_millis())?;
     workload::check_final_state(&state)?;
-    let (events, datagrams, counts) = trace::end();
+    let (events_digest, datagrams_digest, counts) = trace::end();
     let state = state.borrow();
     Ok(RunResult {
-        events,
-        datagrams,
+        events_digest,
+        datagrams_digest,
         counts,
-        simulated,
+        simulated_ms,
         calls: state.history.calls,
         valid: state.history.valid,
         refused: state.history.refused,

@@ -157,8 +157,8 @@ impl SimUser {
         } else {
             format!("{}/login", base_url(node))
         };
-        let wrong = random::below(20) == 0;
-        let password = if wrong { "wrong" } else { PASSWORD };
+        let is_wrong_password = random::below(20) == 0;
+        let password = if is_wrong_password { "wrong" } else { PASSWORD };
         let login = CallOp::Login { user: user.clone() };
         let pending = self.state.borrow_mut().history.begin(node, login);
         let response = self.submit_login_form(node, &url, &user, password).await;
@@ -169,7 +169,7 @@ impl SimUser {
         };
         let Some(cookie) = cookie.filter(|_| matches!(status, 200 | 302 | 303)) else {
             let outcome = match status {
-                401 if wrong => CallOutcome::Fail("401".to_owned()),
+                401 if is_wrong_password => CallOutcome::Fail("401".to_owned()),
                 0 | 500..=599 => CallOutcome::Unknown,
                 other => {
                     state.record_violation(format!("login returned status {other}"));
@@ -179,7 +179,7 @@ impl SimUser {
             state.history.end(pending, outcome, None);
             return;
         };
-        if wrong {
+        if is_wrong_password {
             state.record_violation(format!("{user} logged in with a wrong password"));
         }
         let name = state.history.new_session();
@@ -224,8 +224,8 @@ impl SimUser {
         let mut fields = form.hidden;
         fields.push((form.username_field, user.to_owned()));
         fields.push((form.password_field, password.to_owned()));
-        let call = HttpRequest::post_form(form::resolve(url, &form.action), &fields);
-        self.client.call(node, call).await
+        let request = HttpRequest::post_form(form::resolve(url, &form.action), &fields);
+        self.client.call(node, request).await
     }
 
     async fn visit(&mut self, node: usize) {
@@ -242,13 +242,13 @@ impl SimUser {
             service: service.clone(),
         };
         let pending = self.state.borrow_mut().history.begin(node, issue);
-        let mut call = HttpRequest::get(cas::login_url(&base_url(node), &service));
+        let mut request = HttpRequest::get(cas::login_url(&base_url(node), &service));
         let cookie = session
             .cookie
             .parse()
             .expect("the cookie is a valid header value");
-        call.headers.insert(header::COOKIE, cookie);
-        let response = self.client.call(node, call).await;
+        request.headers.insert(header::COOKIE, cookie);
+        let response = self.client.call(node, request).await;
         let mut state = self.state.borrow_mut();
         let outcome = match cas::parse_ticket_response(response, &service) {
             TicketResponse::Ticket(id) => {
@@ -270,13 +270,13 @@ impl SimUser {
         let Some(Ticket { id, service }) = ticket else {
             return;
         };
-        let call = HttpRequest::get(cas::validate_url(&base_url(node), &service, &id));
+        let request = HttpRequest::get(cas::validate_url(&base_url(node), &service, &id));
         let validate = CallOp::Validate {
             ticket: id,
             service,
         };
         let pending = self.state.borrow_mut().history.begin(node, validate);
-        let response = validation::from_response(self.client.call(node, call).await);
+        let response = validation::from_response(self.client.call(node, request).await);
         let mut state = self.state.borrow_mut();
         let (outcome, attributes) = match response {
             ValidationResponse::Success { user, attributes } => {
@@ -306,13 +306,13 @@ impl SimUser {
             session: session.name,
         };
         let pending = self.state.borrow_mut().history.begin(node, logout);
-        let mut call = HttpRequest::get(format!("{}/logout", base_url(node)));
+        let mut request = HttpRequest::get(format!("{}/logout", base_url(node)));
         let cookie = session
             .cookie
             .parse()
             .expect("the cookie is a valid header value");
-        call.headers.insert(header::COOKIE, cookie);
-        let outcome = match self.client.call(node, call).await {
+        request.headers.insert(header::COOKIE, cookie);
+        let outcome = match self.client.call(node, request).await {
             Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
             _ => CallOutcome::Unknown,
         };
@@ -322,8 +322,8 @@ impl SimUser {
     /// Asks whether a node is ready, as a proxy does.
     async fn probe(&mut self, node: usize) {
         let pending = self.state.borrow_mut().history.begin(node, CallOp::Probe);
-        let call = HttpRequest::get(format!("{}/actuator/health/readiness", base_url(node)));
-        let outcome = match self.client.call(node, call).await {
+        let request = HttpRequest::get(format!("{}/actuator/health/readiness", base_url(node)));
+        let outcome = match self.client.call(node, request).await {
             Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
             Ok(response) => CallOutcome::Fail(response.status.as_u16().to_string()),
             Err(_) => CallOutcome::Unknown,

@@ -247,8 +247,8 @@ async fn measure(
         bytes_per_second: (after.bytes - before.bytes) / seconds,
     };
     let target = LoadTarget::for_cluster(harness, RequestRoute::Proxy, options.connections).await?;
-    let count = harness.cluster.nodes.len();
-    let mut plan = options.plan(LoadOperation::Pair, options.rate_for(count));
+    let node_count = harness.cluster.nodes.len();
+    let mut plan = options.plan(LoadOperation::Pair, options.rate_for(node_count));
     // Warm up in a separate load, so that usage is sampled over the measured load only.
     let warmup = LoadPlan {
         duration: WARMUP,
@@ -266,20 +266,20 @@ async fn measure(
     let mut login = None;
     if let Some(per_node) = options.sign_ins_per_node {
         let (cost, result) =
-            measure_cost(&options.plan(LoadOperation::Login, per_node * count_as_f64(count)))
+            measure_cost(&options.plan(LoadOperation::Login, per_node * count_as_f64(node_count)))
                 .await?;
         login = Some((cost.nodes_us, result));
     }
     plan.rate = None;
     plan.warmup = WARMUP;
-    let max = load::run(&target, &plan, stop).await?;
+    let at_saturation = load::run(&target, &plan, stop).await?;
     Ok(SizeResult {
-        nodes: count,
+        nodes: node_count,
         resident_mib,
         idle,
         cost,
         paced,
-        saturated: max,
+        saturated: at_saturation,
         login,
         node_failure: None,
     })
@@ -401,7 +401,7 @@ fn add_figures(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult
 }
 
 fn add_plots(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult]) {
-    let mut time = Plot::new(
+    let mut cpu_time = Plot::new(
         "CPU time of all nodes for a ticket and its validation",
         "nodes",
         "µs",
@@ -418,7 +418,7 @@ fn add_plots(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult])
     );
     for (plot, value) in [
         (
-            &mut time,
+            &mut cpu_time,
             (|size| size.cost.nodes_us) as fn(&SizeResult) -> f64,
         ),
         (&mut bytes, |size| size.cost.bytes),
@@ -440,7 +440,7 @@ fn add_plots(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult])
         });
         plot.add_line("median", LineStyle::Line, medians.collect());
     }
-    run.plots.extend([time, bytes, throughput]);
+    run.plots.extend([cpu_time, bytes, throughput]);
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a handful of nodes")]
@@ -475,10 +475,10 @@ fn build_table(options: &GrowthOptions, sizes: &[SizeResult]) -> ReportTable {
             ("idle: MiB a node", round(size.resident_mib, 1).into()),
         ]
     });
-    if let Some(head) = table.columns.get_mut(1) {
-        *head = match options.rate_per_node {
-            Some(per_node) => format!("at {per_node}/s a node: {head}"),
-            None => format!("at {}/s: {head}", options.rate),
+    if let Some(heading) = table.columns.get_mut(1) {
+        *heading = match options.rate_per_node {
+            Some(per_node) => format!("at {per_node}/s a node: {heading}"),
+            None => format!("at {}/s: {heading}", options.rate),
         };
     }
     table

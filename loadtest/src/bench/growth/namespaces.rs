@@ -42,7 +42,7 @@ async fn measure_on_site(
     for (index, node) in cluster.nodes.iter_mut().enumerate() {
         node.pid = site
             .process(index)?
-            .raw_pid()?
+            .pid()?
             .as_raw_nonzero()
             .get()
             .unsigned_abs();

@@ -33,13 +33,13 @@ pub(super) async fn run(
     plan: &LoadPlan,
     stop: &StopSignal,
 ) -> anyhow::Result<LoadResult> {
-    let mut time = Duration::ZERO;
+    let mut measured_time = Duration::ZERO;
     let mut round = 0;
     let deadline = clock::monotonic() + plan.duration * MAX_DURATION_FACTOR;
-    let should_continue = |time, round| {
-        round <= WARMUP_ROUNDS || (time < plan.duration && clock::monotonic() < deadline)
+    let should_continue = |measured_time, round| {
+        round <= WARMUP_ROUNDS || (measured_time < plan.duration && clock::monotonic() < deadline)
     };
-    while should_continue(time, round) && !stop.is_set() {
+    while should_continue(measured_time, round) && !stop.is_set() {
         let until = clock::monotonic() + PREPARE_TIME;
         let operation = plan.operation;
         let batch = concurrent::try_map(usize::MAX, workers, |worker| {
@@ -59,7 +59,7 @@ pub(super) async fn run(
         });
         workers = tasks.await?;
         if is_measured {
-            time += clock::since(start);
+            measured_time += clock::since(start);
         }
         round += 1;
     }
@@ -67,7 +67,7 @@ pub(super) async fn run(
     for worker in workers {
         total.merge(&worker.into_result());
     }
-    total.seconds = time.as_secs_f64();
+    total.seconds = measured_time.as_secs_f64();
     Ok(total)
 }
 
@@ -116,7 +116,7 @@ impl LoadWorker {
             if start >= until || stop.is_set() {
                 break;
             }
-            let wrong = self.failure_count();
+            let failures_before = self.failure_count();
             let is_correct = tokio::select! {
                 biased;
                 is_correct = self.consume_item(&item) => is_correct,
@@ -125,11 +125,11 @@ impl LoadWorker {
             let Some(plan) = &plan else {
                 continue;
             };
-            let time = clock::since(start);
+            let latency = clock::since(start);
             if is_correct {
-                self.record_batched(plan.operation, time);
+                self.record_batched(plan.operation, latency);
             }
-            plan.report_progress(self.failure_count() - wrong);
+            plan.report_progress(self.failure_count() - failures_before);
         }
         Ok(self)
     }

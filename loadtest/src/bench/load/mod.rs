@@ -126,10 +126,10 @@ pub struct LoadPlan {
 
 impl LoadPlan {
     /// Reports one completed operation and the number of incorrect responses that it received.
-    fn report_progress(&self, wrong: u64) {
+    fn report_progress(&self, failures: u64) {
         if let Some(progress) = &self.progress {
             progress.advance(1);
-            progress.add_failures(wrong);
+            progress.add_failures(failures);
         }
     }
 }

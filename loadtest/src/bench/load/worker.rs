@@ -165,11 +165,11 @@ impl LoadWorker {
         window: &MeasuredWindow,
         slot: ScheduleSlot,
         end: Instant,
-        time: Duration,
+        latency: Duration,
     ) -> bool {
         let is_measured = window.should_record(slot.due, end);
         if is_measured {
-            self.result.total.record(time);
+            self.result.total.record(latency);
         }
         self.result.operations += u64::from(window.is_in_window(end));
         is_measured
@@ -178,9 +178,9 @@ impl LoadWorker {
     /// Records the time until a timeout as a lower bound of the latency.
     fn record_if_timed_out(&mut self, plan: &LoadPlan, window: &MeasuredWindow, due: Instant) {
         let end = clock::monotonic();
-        let time = end.saturating_duration_since(due);
-        if time >= self.target.client.timeout() && window.should_record(due, end) {
-            self.result.record_unanswered(plan.operation, time, 1);
+        let latency = end.saturating_duration_since(due);
+        if latency >= self.target.client.timeout() && window.should_record(due, end) {
+            self.result.record_unanswered(plan.operation, latency, 1);
         }
     }
 
@@ -191,9 +191,9 @@ impl LoadWorker {
     ) -> Option<String> {
         let ticket = self.issue(slot.index).await?;
         let end = clock::monotonic();
-        let time = end.duration_since(slot.due);
-        if self.record_success(window, slot, end, time) {
-            self.result.issue.record(time);
+        let latency = end.duration_since(slot.due);
+        if self.record_success(window, slot, end, latency) {
+            self.result.issue.record(latency);
         }
         Some(ticket)
     }
@@ -217,12 +217,12 @@ impl LoadWorker {
         let end = clock::monotonic();
         let elapsed = end.duration_since(issued_at);
         let is_pair = plan.operation == LoadOperation::Pair;
-        let time = if is_pair {
+        let latency = if is_pair {
             end.duration_since(slot.due)
         } else {
             start_delay + elapsed
         };
-        if self.record_success(window, slot, end, time) {
+        if self.record_success(window, slot, end, latency) {
             if is_pair {
                 self.result.issue.record(issued_at.duration_since(slot.due));
             }
@@ -246,12 +246,12 @@ impl LoadWorker {
     }
 
     /// Records an operation on a ticket or session from a prepared batch.
-    pub(super) fn record_batched(&mut self, operation: LoadOperation, time: Duration) {
+    pub(super) fn record_batched(&mut self, operation: LoadOperation, latency: Duration) {
         self.result.operations += 1;
-        self.result.total.record(time);
+        self.result.total.record(latency);
         if operation == LoadOperation::Validate {
-            self.result.validate.record(time);
-            self.result.validate_uncorrected.record(time);
+            self.result.validate.record(latency);
+            self.result.validate_uncorrected.record(latency);
         }
     }
 
@@ -357,8 +357,8 @@ impl LoadWorker {
             return false;
         };
         self.request.clear();
-        if let Some(head) = endpoint.validate_prefixes.get(service) {
-            self.request.extend_from_slice(head);
+        if let Some(prefix) = endpoint.validate_prefixes.get(service) {
+            self.request.extend_from_slice(prefix);
         }
         // A parsed ticket has no character that needs encoding.
         self.request.extend_from_slice(ticket.as_bytes());

@@ -43,7 +43,7 @@ pub fn evaluate(cluster: &ClusterUsage) -> CapacityAdvice {
         weeks,
     };
     let (topology, cpu) = (&analysis.topology, analysis.peak.cpu);
-    let (verdict, change) = analysis.verdict();
+    let (verdict, step) = analysis.verdict();
     let forecasts = analysis.forecasts();
     let is_soon =
         |item: &CapacityForecast| item.days_left.is_some_and(|days| days < LEAD_TIME_DAYS);
@@ -54,8 +54,8 @@ pub fn evaluate(cluster: &ClusterUsage) -> CapacityAdvice {
     let mut advice = CapacityAdvice {
         verdict,
         needs_action: is_undersized || forecasts.iter().any(is_soon),
-        target: change.and_then(|change| change.target).map(str::to_owned),
-        utilization_after: change.map(|change| change.utilization),
+        target: step.and_then(|step| step.target).map(str::to_owned),
+        utilization_after: step.map(|step| step.utilization),
         node_loss: topology.node_loss(cpu),
         zone_loss: topology.zone_loss(cpu),
         machine_loss: topology.machine_loss(cpu),

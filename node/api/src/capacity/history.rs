@@ -42,8 +42,8 @@ pub struct HourlyPeaks {
 
 impl HourlyPeaks {
     /// Converts a timestamp to hours since the Unix epoch.
-    pub fn hour_number(date_ms: WallMs) -> u32 {
-        u32::try_from(date_ms.as_millis() / HOUR_MS).unwrap_or(u32::MAX)
+    pub fn hour_number(timestamp_ms: WallMs) -> u32 {
+        u32::try_from(timestamp_ms.as_millis() / HOUR_MS).unwrap_or(u32::MAX)
     }
 
     /// Returns the metrics that load balancing divides among the nodes.

@@ -130,7 +130,7 @@ fn verdict_follows_peak_after_worst_failure() {
     let quota = |_, history: &mut LoadHistory| history.machine.processors.push(ResourceLimit { id: format!("group of {}", history.machine.id), amount: 500 });
     let tickets = |_, _, item: &mut HourlyPeaks| item.password_cpu = 0;
     let spike = |_, age, item: &mut HourlyPeaks| if age == 1_000 { (item.cpu, item.password_cpu) = (1_200, 1_200) };
-    for (case, cluster, verdict, which) in [
+    for (case, cluster, verdict, expected_target) in [
         ("one idle node", cluster(1, 30, 10), TooFew, None),
         ("two idle nodes", cluster(2, 30, 10), TooFew, None),
         ("three idle nodes", cluster(3, 90, 10), Keep, None),
@@ -162,7 +162,7 @@ fn verdict_follows_peak_after_worst_failure() {
         ("the smaller zone grows", cluster(5, 30, 700).with_zones("nnnss"), Add, Some("s")),
     ] {
         let advice = evaluate(&cluster);
-        assert_eq!((advice.verdict, advice.target.as_deref()), (verdict, which), "{case}: {:?}", advice.sentences);
+        assert_eq!((advice.verdict, advice.target.as_deref()), (verdict, expected_target), "{case}: {:?}", advice.sentences);
         assert_eq!(advice.needs_action, !matches!(verdict, Keep | Remove | TooEarly), "{case}");
         let sentences = advice.sentences.iter().chain(&advice.basis);
         assert!(sentences.clone().all(|item| item.ends_with('.') && !item.contains('{')), "{case}: {sentences:?}");
@@ -230,17 +230,17 @@ fn forecast_needs_clear_trend_of_four_weeks() {
 #[test]
 #[rustfmt::skip]
 fn missing_history_is_reported_and_does_not_lower_load() {
-    let is_new = |index, history: &mut LoadHistory| if index == 2 { history.hours.truncate(24) };
-    let were_two = |index, age, peaks: &mut HourlyPeaks| if age >= 24 && index < 2 { (peaks.nodes, peaks.logins) = (2, 900) };
-    let unstored = |index, history: &mut LoadHistory| history.problem = (index == 0).then(|| "no space".to_owned());
+    let short_history = |index, history: &mut LoadHistory| if index == 2 { history.hours.truncate(24) };
+    let two_node_period = |index, age, peaks: &mut HourlyPeaks| if age >= 24 && index < 2 { (peaks.nodes, peaks.logins) = (2, 900) };
+    let storage_failure = |index, history: &mut LoadHistory| history.problem = (index == 0).then(|| "no space".to_owned());
     let baseline = || cluster(3, 30, 400);
     for (cluster, expected) in [
         (baseline(), "the hourly peaks of 30 days"),
         (baseline().without_history(2, HistoryStatus::NoAnswer), "No answer from cas3."),
         (baseline().without_history(1, HistoryStatus::OlderRelease).without_history(2, HistoryStatus::OlderRelease), "No peaks from cas2, cas3:"),
-        (baseline().map_histories(is_new), "Only a shorter history from cas3."),
-        (baseline().map_histories(is_new).map_hours(were_two), "Only a shorter history from cas3."),
-        (baseline().map_histories(unstored), "cas1 cannot store its peaks"),
+        (baseline().map_histories(short_history), "Only a shorter history from cas3."),
+        (baseline().map_histories(short_history).map_hours(two_node_period), "Only a shorter history from cas3."),
+        (baseline().map_histories(storage_failure), "cas1 cannot store its peaks"),
     ] {
         let advice = evaluate(&cluster);
         assert!(advice.basis.join(" ").contains(expected), "{:?}", advice.basis);
@@ -306,7 +306,7 @@ fn rates_are_summed_per_hour_but_sessions_are_not() {
 
 #[test]
 fn rolling_restart_and_uneven_load_do_not_raise_peaks() {
-    let evenly =
+    let set_cluster_rates =
         |_, _, hour: &mut HourlyPeaks| hour.cluster_rates = hour.rates().map(|rate| 3 * rate);
     // During a rolling restart, each node briefly carries half of the load.
     let restarts = |_, age, hour: &mut HourlyPeaks| {
@@ -317,28 +317,28 @@ fn rolling_restart_and_uneven_load_do_not_raise_peaks() {
     };
     let uneven =
         |index: usize, _, hour: &mut HourlyPeaks| hour.tickets = [6_000, 2_000, 1_000][index];
-    let older = |index, _, hour: &mut HourlyPeaks| {
+    let older_release = |index, _, hour: &mut HourlyPeaks| {
         if index == 0 {
             *hour = HourlyPeaks::from(Vec::from(*hour)[..8].to_vec());
         }
     };
     let peaks = |cluster: ClusterUsage| {
-        let figures = [
+        let metrics = [
             CapacityMetric::SignIns,
             CapacityMetric::Tickets,
             CapacityMetric::Processor,
         ];
-        figures.map(|metric| find_peak(&evaluate(&cluster), metric).peak)
+        metrics.map(|metric| find_peak(&evaluate(&cluster), metric).peak)
     };
     let busy = || cluster(3, 7, 1_000);
-    let restarted = || busy().map_hours(evenly).map_hours(restarts);
+    let restarted = || busy().map_hours(set_cluster_rates).map_hours(restarts);
     assert_eq!(peaks(restarted()), [1_800.0, 9_000.0, 3.0]);
     assert_eq!(evaluate(&restarted()).verdict, SizingVerdict::Keep);
-    let lopsided = busy().map_hours(uneven).map_hours(evenly);
+    let lopsided = busy().map_hours(uneven).map_hours(set_cluster_rates);
     assert_eq!(peaks(lopsided), [1_800.0, 9_000.0, 3.0]);
     // Older releases do not measure cluster rates, so only the sum is known.
     assert_eq!(
-        peaks(restarted().map_hours(older)),
+        peaks(restarted().map_hours(older_release)),
         [2_700.0, 13_500.0, 4.5]
     );
 }

@@ -140,9 +140,14 @@ impl<'a> ClusterTopology<'a> {
         }))
     }
 
-    fn failure_impact(&self, of: &str, remaining: &Self, cpu: CpuUsage) -> Option<FailureImpact> {
+    fn failure_impact(
+        &self,
+        domain: &str,
+        remaining: &Self,
+        cpu: CpuUsage,
+    ) -> Option<FailureImpact> {
         (!remaining.members.is_empty()).then(|| FailureImpact {
-            failure_domain: of.to_owned(),
+            failure_domain: domain.to_owned(),
             utilization: self.remaining_utilization(remaining, cpu),
         })
     }

@@ -54,9 +54,9 @@ impl UtilizationTrend {
         }
         let mut slopes = Vec::new();
         for (index, (day, value)) in points.iter().enumerate() {
-            let earlier = points.iter().skip(index + 1);
+            let older_points = points.iter().skip(index + 1);
             slopes.extend(
-                earlier.map(|(past_day, past_value)| (value - past_value) / (day - past_day)),
+                older_points.map(|(past_day, past_value)| (value - past_value) / (day - past_day)),
             );
         }
         let rising = slopes.iter().filter(|slope| **slope > 0.0).count();

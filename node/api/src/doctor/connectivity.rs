@@ -60,7 +60,9 @@ mod tests {
 
     fn finding_codes(status: serde_json::Value) -> Vec<&'static str> {
         match check(&serde_json::from_value(status).unwrap()) {
-            CheckOutcome::Failed(findings) => findings.iter().map(|item| item.code).collect(),
+            CheckOutcome::Failed(findings) => {
+                findings.iter().map(|reported| reported.code).collect()
+            }
             _ => Vec::new(),
         }
     }

@@ -109,11 +109,11 @@ pub(super) fn check_receive_buffers(diagnostics: &ClusterDiagnostics) -> CheckOu
 /// Checks that each node's open file limit covers its connection limit.
 pub(super) fn check_file_limits(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let findings = node_infos(diagnostics).filter_map(|(node, info)| {
-        let files = info
+        let limit = info
             .open_file_limit
-            .filter(|files| *files < info.max_connections + RESERVED_FILES)?;
+            .filter(|limit| *limit < info.max_connections + RESERVED_FILES)?;
         let message = format!(
-            "{node} may open {files} files, but `http.max_connections` allows {} connections.",
+            "{node} may open {limit} files, but `http.max_connections` allows {} connections.",
             info.max_connections
         );
         let remedy = format!(
@@ -251,16 +251,16 @@ mod tests {
             check_certificates(&cluster_with(|_| ()), NOW),
             CheckOutcome::Passed
         );
-        let soon = cluster_with(|info| info.expires = Some(NOW + 3 * 86_400));
-        let message = expect_single_finding(check_certificates(&soon, NOW), "certificate-ends");
+        let expiring = cluster_with(|info| info.expires = Some(NOW + 3 * 86_400));
+        let message = expect_single_finding(check_certificates(&expiring, NOW), "certificate-ends");
         assert_eq!(message, "The certificate of cas2 expires in 3 days.");
-        let mut old = cluster_with(|_| ());
-        old.certificates.push(CertificateFile {
+        let mut expired = cluster_with(|_| ());
+        expired.certificates.push(CertificateFile {
             key: "outbound.ca_file".to_owned(),
             path: "/ca.pem".into(),
             expires: NOW - 86_400,
         });
-        let message = expect_single_finding(check_certificates(&old, NOW), "certificate-ends");
+        let message = expect_single_finding(check_certificates(&expired, NOW), "certificate-ends");
         assert_eq!(
             message,
             "A certificate in /ca.pem of cas1 expired 1 day ago."

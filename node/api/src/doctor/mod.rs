@@ -39,7 +39,7 @@ pub fn run_checks(diagnostics: &ClusterDiagnostics, now: i64) -> Vec<(&'static s
         ),
         ("clocks", nodes::check_clocks(&diagnostics.status)),
         ("key rings", nodes::check_key_rings(diagnostics)),
-        ("join token", nodes::check_tokens(&diagnostics.status)),
+        ("join token", nodes::check_join_tokens(&diagnostics.status)),
         ("releases", nodes::check_versions(diagnostics)),
         (
             "definitions, settings and users",

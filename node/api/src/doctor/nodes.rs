@@ -132,7 +132,12 @@ fn summarize_pair_findings(mut findings: Vec<([&str; 2], Finding)>) -> CheckOutc
             );
         }
     }
-    CheckOutcome::from_findings(findings.into_iter().map(|(_, item)| item).collect())
+    CheckOutcome::from_findings(
+        findings
+            .into_iter()
+            .map(|(_, pair_finding)| pair_finding)
+            .collect(),
+    )
 }
 
 /// Joins node names for a message, and abbreviates a long list.
@@ -375,10 +380,10 @@ pub(super) fn check_consistency(diagnostics: &ClusterDiagnostics) -> CheckOutcom
 /// Reports a setting that only some nodes have. A new or replaced node often lacks one that was
 /// added by hand on the others.
 fn report_missing_setting(diagnostics: &ClusterDiagnostics, setting: &MissingSetting) -> Finding {
-    let without = format_node_list(&setting.missing_on);
+    let missing_on = format_node_list(&setting.missing_on);
     let covers_all_nodes =
         setting.missing_on.len() + setting.present_on.len() == diagnostics.nodes.len();
-    let with = match setting.present_on.as_slice() {
+    let present_on = match setting.present_on.as_slice() {
         [_, _, ..] if covers_all_nodes => "the others have".to_owned(),
         [only] => format!("{only} has"),
         several => format!("{} have", format_node_list(several)),
@@ -390,7 +395,7 @@ fn report_missing_setting(diagnostics: &ClusterDiagnostics, setting: &MissingSet
     };
     finding(
         "settings-differ",
-        format!("{without} {verb} no `{}`; {with}.", setting.key),
+        format!("{missing_on} {verb} no `{}`; {present_on}.", setting.key),
         "Add it to `castor.toml` there, or reinstall the node from `castor setup write --from`.",
     )
 }
@@ -457,7 +462,7 @@ pub(super) fn check_oidc_provider(diagnostics: &ClusterDiagnostics) -> CheckOutc
 }
 
 /// Checks that all nodes have the same join token, so that it is safe to renew.
-pub(super) fn check_tokens(status: &NodeStatus) -> CheckOutcome {
+pub(super) fn check_join_tokens(status: &NodeStatus) -> CheckOutcome {
     status
         .describe_tokens()
         .map_or(CheckOutcome::Passed, |message| {

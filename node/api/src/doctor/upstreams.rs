@@ -120,7 +120,8 @@ fn check_login_failures(state: &UpstreamState, now: i64) -> Option<Finding> {
 
 fn check_certificates(state: &UpstreamState, now: i64) -> impl Iterator<Item = Finding> {
     let name = &state.name;
-    let expiry = |date: Option<u64>| expiry_warning(i64::try_from(date? / 1_000).ok()?, now);
+    let expiry =
+        |expires_ms: Option<u64>| expiry_warning(i64::try_from(expires_ms? / 1_000).ok()?, now);
     let idp = expiry(state.certificate_expires).map(|expiry| {
         let message = format!("The last certificate of the IdP {name} {expiry}.");
         let remedy = "Ask its operators when they will publish a new one. If you use `saml.metadata_file`, \

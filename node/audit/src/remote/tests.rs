@@ -116,7 +116,7 @@ fn no_event_is_lost_while_collector_restarts() {
 fn events_survive_node_restart_while_collector_is_down() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("waiting");
-    let (_absent, address) = reserve_address();
+    let (_reserved, address) = reserve_address();
     let audit = start_audit(&config(address), &file);
     record_logins(&audit, 0..3);
     audit.flush(Duration::from_secs(10));
@@ -139,7 +139,7 @@ fn events_survive_node_restart_while_collector_is_down() {
 fn spool_file_survives_output_without_successor() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("waiting");
-    let (_absent, address) = reserve_address();
+    let (_reserved, address) = reserve_address();
     let collector = Collector {
         address: host_and_port(address),
         tls: None,
@@ -156,7 +156,7 @@ fn spool_file_survives_output_without_successor() {
 #[test]
 fn new_output_receives_undelivered_events() {
     let folder = tempfile::tempdir().unwrap();
-    let (_absent, address) = reserve_address();
+    let (_reserved, address) = reserve_address();
     let mut config = config(address);
     let spool = folder.path().join("waiting");
     let audit = start_audit(&config, &spool);

@@ -431,12 +431,16 @@ impl AttributeResolvers {
 }
 
 /// Adds the attributes of a source to those that the user already has.
-pub(super) fn merge(target: &mut Attributes, incoming: &Attributes, rule: AttributeMergeStrategy) {
+pub(super) fn merge(
+    target: &mut Attributes,
+    incoming: &Attributes,
+    strategy: AttributeMergeStrategy,
+) {
     // An attribute without values does not replace the values of another source.
     for (name, values) in incoming.iter().filter(|(_, values)| !values.is_empty()) {
         match target.iter_mut().find(|(existing, _)| existing == name) {
             None => target.push((name.clone(), values.clone())),
-            Some((_, existing)) => match rule {
+            Some((_, existing)) => match strategy {
                 AttributeMergeStrategy::First => {}
                 AttributeMergeStrategy::Replace => existing.clone_from(values),
                 AttributeMergeStrategy::Append => {
@@ -480,17 +484,17 @@ mod tests {
             ("none", &[]),
         ];
         let incoming = attributes(&incoming);
-        for (rule, mail) in [
+        for (strategy, mail) in [
             (AttributeMergeStrategy::Replace, &["new", "both"][..]),
             (AttributeMergeStrategy::First, &["old", "both"]),
             (AttributeMergeStrategy::Append, &["old", "both", "new"]),
         ] {
             let mut existing = attributes(&[("mail", &["old", "both"])]);
-            merge(&mut existing, &incoming, rule);
+            merge(&mut existing, &incoming, strategy);
             assert_eq!(
                 existing,
                 attributes(&[("mail", mail), ("unit", &["x"])]),
-                "{rule:?}"
+                "{strategy:?}"
             );
         }
     }

@@ -77,7 +77,7 @@ struct FileUser {
     /// The user's order in the file.
     position: usize,
     principal: Account,
-    identity: AccountId,
+    account_id: AccountId,
     hash: Arc<StoredHash>,
     loaded_at: Instant,
     disabled: bool,
@@ -85,7 +85,7 @@ struct FileUser {
 
 impl FileUser {
     fn to_accepted(&self) -> HandlerOutcome {
-        let account_id = self.identity.clone();
+        let account_id = self.account_id.clone();
         let details = AccountDetails {
             account_id,
             password_version: Some(self.hash.version()),
@@ -157,10 +157,10 @@ impl UsersFile {
         let last = in_both.max().map_or(0, |(_, previous)| previous);
         let ids: HashSet<&str> = parsed
             .values()
-            .filter_map(|user| user.identity.id())
+            .filter_map(|user| user.account_id.id())
             .collect();
         let lost = self.by_name.iter().filter(|(name, user)| {
-            let is_renamed = user.identity.id().is_some_and(|id| ids.contains(id));
+            let is_renamed = user.account_id.id().is_some_and(|id| ids.contains(id));
             user.position > last && !parsed.contains_key(*name) && !is_renamed
         });
         let lost = lost.map(|(name, user)| FileUser {
@@ -330,7 +330,7 @@ impl FileAuthenticator {
     /// Persists the list of users at `path`, so that a bulk removal is also detected across a
     /// restart. Blocking.
     pub fn persist_state_in(&self, path: PathBuf) {
-        self.removals.persist_in(path, &self.users.load());
+        self.removals.restore_and_persist(path, &self.users.load());
     }
 
     /// Returns the users of an unconfirmed bulk removal, whose sessions continue.
@@ -365,7 +365,7 @@ impl FileAuthenticator {
     /// Returns the stable id of the user with exactly this name.
     pub fn account_id(&self, name: &str) -> Option<String> {
         let users = self.users.load();
-        users.by_name.get(name)?.identity.id().map(str::to_owned)
+        users.by_name.get(name)?.account_id.id().map(str::to_owned)
     }
 
     /// Forgets deprovisioned users after their sessions have been ended. Blocking.
@@ -469,7 +469,7 @@ impl Authenticator for FileAuthenticator {
                 return None;
             }
             let mut entries = users.by_name.values();
-            let owner = entries.find(|user| user.identity.id() == Some(id));
+            let owner = entries.find(|user| user.account_id.id() == Some(id));
             Some(AccountTrace {
                 has_name: users.by_name.contains_key(username)
                     || users.invalid.contains_key(username),
@@ -675,7 +675,7 @@ fn build_user(entry: UserEntry) -> Result<FileUser, UserEntryError> {
             name,
             attributes: attributes.into(),
         },
-        identity: match entry.id {
+        account_id: match entry.id {
             Some(id) => AccountId::new("file", &id),
             None => AccountId::NotSupported,
         },

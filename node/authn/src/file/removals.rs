@@ -102,7 +102,7 @@ impl RemovalTracker {
 
     /// Restores the state from a file, compares it with `users`, and saves it there from now on.
     /// Blocking.
-    pub(super) fn persist_in(&self, place: PathBuf, users: &UsersFile) {
+    pub(super) fn restore_and_persist(&self, place: PathBuf, users: &UsersFile) {
         let mut state = self.lock();
         match load_state(&place) {
             Ok(Some(saved)) => {
@@ -148,29 +148,29 @@ impl RemovalTracker {
         };
         let absent = absent.into_iter().map(since);
         let is_recent = |since: &Instant| since.elapsed() < REMOVAL_GRACE_PERIOD;
-        let (mut new, old): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        let (mut newly_absent, long_absent): (BTreeMap<_, _>, BTreeMap<_, _>) =
             absent.partition(|(_, since)| is_recent(since));
         // Include users who were removed moments ago, because a tool may remove them one by one.
         let is_just_removed =
             |name: &String, since: &mut Instant| !users.contains(name) && is_recent(since);
         let just_removed: Vec<_> = state.removed.extract_if(.., is_just_removed).collect();
         let total = total + just_removed.len();
-        new.extend(just_removed);
+        newly_absent.extend(just_removed);
         state.active = users.active_names().collect();
-        if !users.is_blank && is_plausible_removal(new.len() + old.len(), total) {
+        if !users.is_blank && is_plausible_removal(newly_absent.len() + long_absent.len(), total) {
             // Few enough users are absent to treat them as removed. Those who were missing get a
             // new grace period.
             state
                 .removed
-                .extend(old.into_keys().map(|name| (name, now)));
-            state.removed.extend(new);
+                .extend(long_absent.into_keys().map(|name| (name, now)));
+            state.removed.extend(newly_absent);
         } else {
-            state.missing = old;
+            state.missing = long_absent;
             let remaining = total.saturating_sub(state.missing.len());
-            if !state.active.is_empty() && is_plausible_removal(new.len(), remaining) {
-                state.removed.extend(new);
+            if !state.active.is_empty() && is_plausible_removal(newly_absent.len(), remaining) {
+                state.removed.extend(newly_absent);
             } else {
-                state.missing.extend(new);
+                state.missing.extend(newly_absent);
             }
             state.active.extend(state.missing.keys().cloned());
         }

@@ -90,13 +90,13 @@ async fn rejections_carry_their_reason() {
         ("MLEE7", "good", AuthnRejection::UnknownUser),
         ("gone", "bad", AuthnRejection::WrongPassword),
     ] {
-        let verdict = authenticate(&users, name, password).await;
-        assert_eq!(verdict, HandlerOutcome::Rejected(rejection), "{name}");
+        let outcome = authenticate(&users, name, password).await;
+        assert_eq!(outcome, HandlerOutcome::Rejected(rejection), "{name}");
     }
     // Only the correct password reveals that the account is disabled.
-    let verdict = authenticate(&users, "gone", "good").await;
+    let outcome = authenticate(&users, "gone", "good").await;
     assert_eq!(
-        verdict,
+        outcome,
         HandlerOutcome::Restricted(AuthnRejection::Disabled)
     );
 }
@@ -198,8 +198,8 @@ async fn user_with_invalid_entry_cannot_log_in() {
         "{error}"
     );
     assert!(!error.contains("mlee7"), "{error}");
-    let verdict = authenticate(&users, "mlee7", "good").await;
-    assert_eq!(verdict, HandlerOutcome::Rejected(AuthnRejection::Disabled));
+    let outcome = authenticate(&users, "mlee7", "good").await;
+    assert_eq!(outcome, HandlerOutcome::Rejected(AuthnRejection::Disabled));
     let latin1 = users_toml("")
         .replace("M. Lee", "Zo\u{eb}")
         .replace('\u{eb}', "\0");
@@ -490,9 +490,9 @@ async fn password_version_changes_with_hash() {
         let (_dir, users) = authenticator(&format!(
             "[[user]]\nname = \"ada\"\npassword = \"{hashed}\"\n"
         ));
-        let verdict = authenticate(&users, "ada", password).await;
-        assert_eq!(verdict, users.check_account("ada").await);
-        let HandlerOutcome::Accepted(_, details) = verdict else {
+        let outcome = authenticate(&users, "ada", password).await;
+        assert_eq!(outcome, users.check_account("ada").await);
+        let HandlerOutcome::Accepted(_, details) = outcome else {
             panic!("expected the login to be accepted")
         };
         versions.push(details.password_version);

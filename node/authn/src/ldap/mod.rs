@@ -509,7 +509,7 @@ impl Authenticator for LdapAuthenticator {
     fn change_password<'a>(
         &'a self,
         credential: &'a PasswordCredential,
-        new: &'a Zeroizing<String>,
+        new_password: &'a Zeroizing<String>,
     ) -> BoxFuture<'a, Option<PasswordChangeOutcome>> {
         if !self.allows_password_change {
             return self.reject_password_change(credential);
@@ -522,9 +522,16 @@ impl Authenticator for LdapAuthenticator {
                 return None;
             }
             let username = to_nfc(credential.username());
-            let (old, new) = (to_nfc_secret(credential.password()), to_nfc_secret(new));
+            let (old_password, new_password) = (
+                to_nfc_secret(credential.password()),
+                to_nfc_secret(new_password),
+            );
             Some(
-                match self.directory.change_password(&username, &old, &new).await {
+                match self
+                    .directory
+                    .change_password(&username, &old_password, &new_password)
+                    .await
+                {
                     Ok(castor_ldap::PasswordChangeResult::Changed) => {
                         PasswordChangeOutcome::Changed
                     }

@@ -317,9 +317,9 @@ fn parse_argon2(text: &str) -> ParseResult {
 fn parse_scrypt(costs: u32, salt: &str, hash: &str) -> ParseResult {
     let [high, log_n, block, lanes] = costs.to_be_bytes();
     let (block, lanes) = (u32::from(block), u32::from(lanes));
-    let is_cheap =
+    let is_within_limit =
         high == 0 && log_n < 32 && (u64::from(block) << log_n) / 8 <= u64::from(MAX_MEMORY_KIB);
-    if !is_cheap || lanes > MAX_SCRYPT_LANES {
+    if !is_within_limit || lanes > MAX_SCRYPT_LANES {
         return Err(ForeignHashError::CostTooHigh);
     }
     match (

@@ -70,7 +70,7 @@ struct AccountRow {
     stored_name: String,
     hash: String,
     salt: String,
-    identity: AccountId,
+    account_id: AccountId,
     is_disabled: bool,
     is_expired: bool,
 }
@@ -79,8 +79,8 @@ impl AccountRow {
     /// Without an id, only the hash distinguishes two accounts with the same name.
     fn is_same_account(&self, other: &Self) -> bool {
         self.stored_name == other.stored_name
-            && self.identity == other.identity
-            && (self.identity.id().is_some() || self.hash == other.hash)
+            && self.account_id == other.account_id
+            && (self.account_id.id().is_some() || self.hash == other.hash)
     }
 }
 
@@ -241,7 +241,7 @@ impl SqlAuthenticator {
             stored_name,
             hash: read_text(row, &settings.password_column),
             salt: optional(&settings.salt_column).unwrap_or_default(),
-            identity: match optional(&settings.id_column) {
+            account_id: match optional(&settings.id_column) {
                 None => AccountId::NotSupported,
                 Some(id) if id.is_empty() => AccountId::Unknown,
                 Some(id) => AccountId::new(self.name, &id),
@@ -354,7 +354,7 @@ impl SqlAuthenticator {
         SqlLookupError::Rejected(AuthnRejection::Ambiguous)
     }
 
-    fn to_handler_result(&self, result: Result<HandlerOutcome, SqlLookupError>) -> HandlerOutcome {
+    fn to_handler_outcome(&self, result: Result<HandlerOutcome, SqlLookupError>) -> HandlerOutcome {
         result.unwrap_or_else(|error| match error {
             SqlLookupError::Rejected(rejection) => HandlerOutcome::Rejected(rejection),
             SqlLookupError::Unavailable(error) => {
@@ -387,7 +387,7 @@ impl Authenticator for SqlAuthenticator {
         &'a self,
         credential: &'a PasswordCredential,
     ) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async move { self.to_handler_result(self.check_password(credential).await) })
+        Box::pin(async move { self.to_handler_outcome(self.check_password(credential).await) })
     }
 
     fn simulate_check<'a>(&'a self, credential: &'a PasswordCredential) -> BoxFuture<'a, ()> {
@@ -400,14 +400,16 @@ impl Authenticator for SqlAuthenticator {
     }
 
     fn check_account<'a>(&'a self, username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async move { self.to_handler_result(self.check_without_password(username).await) })
+        Box::pin(
+            async move { self.to_handler_outcome(self.check_without_password(username).await) },
+        )
     }
 
     fn has_user<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             match self.check_account(username).await {
                 HandlerOutcome::Unavailable(_) => None,
-                verdict => Some(verdict != HandlerOutcome::Rejected(AuthnRejection::UnknownUser)),
+                outcome => Some(outcome != HandlerOutcome::Rejected(AuthnRejection::UnknownUser)),
             }
         })
     }
@@ -431,7 +433,7 @@ impl Authenticator for SqlAuthenticator {
             match self.find_account(username).await {
                 Ok((account, _)) => Some(AccountTrace {
                     has_name: true,
-                    current_name: account.identity.matches(id).then_some(account.name),
+                    current_name: account.account_id.matches(id).then_some(account.name),
                 }),
                 Err(SqlLookupError::Rejected(rejection)) => Some(AccountTrace {
                     has_name: rejection != AuthnRejection::UnknownUser,
@@ -501,7 +503,7 @@ fn accept(
 ) -> HandlerOutcome {
     let details = AccountDetails {
         password_version: Some(crate::PasswordVersion::from_values([&account.hash])),
-        account_id: account.identity,
+        account_id: account.account_id,
         stored_name: Some(account.stored_name),
         password_problem,
         ..AccountDetails::default()

@@ -193,14 +193,15 @@ impl ThrottleFilter {
             expected.as_deref().is_none_or(|w| w == actual)
         };
         // With a user filter, only that user's digest is resolved to a name.
-        let user = self.user.is_none() || counter.user.is_some();
-        let address = self.address.as_deref().is_none_or(|expected| {
+        let user_matches = self.user.is_none() || counter.user.is_some();
+        let address_matches = self.address.as_deref().is_none_or(|expected| {
             let expected = expected
                 .parse()
                 .map(|ip| format_address(&super::network_prefix(ip)));
             expected.is_ok_and(|expected| expected == counter.address)
         });
-        user && (address || self.address.as_deref() == Some(&counter.address))
+        user_matches
+            && (address_matches || self.address.as_deref() == Some(&counter.address))
             && equals(&self.handle, &counter.handle)
             && (!self.only_blocked || counter.blocked_until.is_some())
     }

@@ -183,11 +183,11 @@ impl Throttle {
         let local_digest = cache.digest(&to_skeleton(name));
         let masks = cache.masks.lock();
         let masks = masks.unwrap_or_else(PoisonError::into_inner);
-        let earlier = masks
+        let cached = masks
             .order
             .iter()
             .filter(|(digest, _)| *digest == local_digest);
-        result.extend(earlier.map(|(_, mask)| mask.clone()));
+        result.extend(cached.map(|(_, mask)| mask.clone()));
         result
     }
 }

@@ -386,20 +386,20 @@ impl Drop for ThrottleAttempt {
 }
 
 fn rule_for(limits: &ThrottleConfig, scope: ThrottleScope) -> BackoffRule {
-    let free = match scope {
+    let threshold = match scope {
         ThrottleScope::User => limits.user_failures,
         ThrottleScope::Address => limits.address_failures,
         ThrottleScope::Code => MAX_WRONG_CODES,
         ThrottleScope::Client | ThrottleScope::Device => MAX_WRONG_SECRETS,
     };
-    let longest_ms = match scope {
+    let delay_cap_ms = match scope {
         ThrottleScope::Client | ThrottleScope::Device => MAX_CLIENT_DELAY_MS,
         ThrottleScope::User | ThrottleScope::Address | ThrottleScope::Code => u64::MAX,
     };
     BackoffRule {
-        threshold: free as u64,
+        threshold: threshold as u64,
         initial_delay_ms: limits.first_delay.as_millis(),
-        max_delay_ms: limits.max_delay.as_millis().min(longest_ms),
+        max_delay_ms: limits.max_delay.as_millis().min(delay_cap_ms),
     }
 }
 

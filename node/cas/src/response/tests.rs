@@ -187,10 +187,14 @@ fn only_undecided_has_status_503() {
             assert_eq!(response.headers()["cache-control"], "no-store");
         }
     }
-    let get = |format| respond(&full_success(), format, true).headers()["content-type"].clone();
-    assert_eq!(get(ResponseFormat::Xml), "application/xml;charset=UTF-8");
+    let content_type =
+        |format| respond(&full_success(), format, true).headers()["content-type"].clone();
     assert_eq!(
-        get(ResponseFormat::Json(SingleValueStyle::List)),
+        content_type(ResponseFormat::Xml),
+        "application/xml;charset=UTF-8"
+    );
+    assert_eq!(
+        content_type(ResponseFormat::Json(SingleValueStyle::List)),
         "application/json"
     );
     let parse = |text| ResponseFormat::from_parameter(Some(text), SingleValueStyle::Scalar);

@@ -63,7 +63,7 @@ impl RestError {
 }
 
 fn refuse_login(context: &RequestContext<'_>, error: ApiLoginError) -> Response {
-    let lock = |cause: &str, seconds| {
+    let respond_locked = |cause: &str, seconds| {
         retry_later(
             context,
             StatusCode::LOCKED,
@@ -83,8 +83,10 @@ fn refuse_login(context: &RequestContext<'_>, error: ApiLoginError) -> Response 
             let body = json!({ "authentication_exceptions": ["FailedLoginException: the credentials are not accepted"] });
             respond(context, StatusCode::UNAUTHORIZED, JSON, body.to_string())
         }
-        ApiLoginError::PasswordThrottled(seconds) => lock("too many failed logins", seconds),
-        ApiLoginError::CodeThrottled(seconds) => lock("too many wrong codes", seconds),
+        ApiLoginError::PasswordThrottled(seconds) => {
+            respond_locked("too many failed logins", seconds)
+        }
+        ApiLoginError::CodeThrottled(seconds) => respond_locked("too many wrong codes", seconds),
         ApiLoginError::Unavailable => unavailable(context),
     }
 }

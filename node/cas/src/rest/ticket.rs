@@ -60,7 +60,7 @@ fn parse_session_id(text: &str) -> Result<TicketId, Denial> {
 async fn find_session(context: &RequestContext<'_>, id: &str) -> Result<SsoSession, Denial> {
     match gate::find_session(context, &parse_session_id(id)?)
         .await
-        .resolve(context.retry())
+        .resolve(context.retry_mode())
     {
         SessionLookup::Live(session) => Ok(session),
         SessionLookup::Idle(_) | SessionLookup::Ended | SessionLookup::NotFound => {

@@ -69,7 +69,7 @@ fn respond_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
 fn absolute_url(context: &RequestContext<'_>, path: &str) -> String {
     let config = context.sso.config.load();
     if let Some(url) = config.http.public_url.as_ref().and_then(|url| url.url()) {
-        return url.root() + path;
+        return url.raw_origin() + path;
     }
     let host = context.headers.get(header::HOST);
     match host.and_then(|host| host.to_str().ok()) {

@@ -32,7 +32,7 @@ async fn describe_user(context: &RequestContext<'_>, body: Body) -> Result<Respo
         .collect();
     let body = json!({
         "authentication": {
-            "authenticationDate": iso_8601(context.sso.replica.date_now()),
+            "authenticationDate": iso_8601(context.sso.replica.wall_now()),
             "principal": { "id": user.name, "attributes": attributes },
             "attributes": { "authenticationMethod": [user.handler] },
         },

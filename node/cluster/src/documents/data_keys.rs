@@ -34,7 +34,7 @@ impl Documents {
         let Some(newest) = self
             .0
             .vault
-            .newest_date()
+            .newest_created_at()
             .filter(|date| date.saturating_sub(ACTIVATION_DELAY_MS) <= exposed_until)
         else {
             return Ok(None);
@@ -112,12 +112,15 @@ impl Documents {
         ring: &KeyRing,
         is_retiring: impl Fn(KeyId) -> bool,
     ) -> Result<(), DocumentChangeError> {
-        let (new, keys) = {
+        let (newly_unwrapped, keys) = {
             let versions = self.0.versions.read();
-            let new = self.0.vault.load(versions.by_kind(DATA_KEY), ring);
-            (new, self.0.vault.wrapped_by(&versions, is_retiring))
+            let newly_unwrapped = self.0.vault.load(versions.by_kind(DATA_KEY), ring);
+            (
+                newly_unwrapped,
+                self.0.vault.wrapped_by(&versions, is_retiring),
+            )
         };
-        if !new.is_empty() {
+        if !newly_unwrapped.is_empty() {
             // Notify subscribers, because more secrets can be decrypted now.
             self.0.changed.send_modify(|_| {});
         }

@@ -111,7 +111,7 @@ impl Documents {
             }
             DocumentQuery::Store(texts) => {
                 let why = match self.store_received(&texts).await {
-                    Ok(only_in_memory) => only_in_memory.map(|error| error.to_string()),
+                    Ok(disk_error) => disk_error.map(|error| error.to_string()),
                     Err(error) => Some(error.to_string()),
                 };
                 if let Some(why) = &why {
@@ -176,11 +176,12 @@ impl Documents {
         let nodes = self.0.queries.reachable_peers().await;
         missing.retain(|node| !nodes.contains(node));
         for batch in batches(versions, |version| version.text().len()) {
-            let limit = batch_timeout(batch.len());
+            let reply_timeout = batch_timeout(batch.len());
             let texts = batch.iter().map(|version| version.text().to_owned());
             let query = DocumentQuery::Store(texts.collect());
             let queries = &self.0.queries;
-            let replies = queries.query_each::<DocumentReply>(nodes.clone(), TOPIC, &query, limit);
+            let replies =
+                queries.query_each::<DocumentReply>(nodes.clone(), TOPIC, &query, reply_timeout);
             for (node, replies) in replies.await {
                 if !matches!(replies, Ok(DocumentReply::Stored(None))) {
                     missing.insert(node);
@@ -212,7 +213,7 @@ impl Documents {
     /// Returns the reachable peers whose documents have differed from this node's for several
     /// seconds.
     pub fn diverged_peers(&self) -> Vec<NodeName> {
-        let differing = self.0.differing.lock();
+        let differing = self.0.diverged_peers.lock();
         differing.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -220,10 +221,10 @@ impl Documents {
     fn record_diverged(&self, rounds: &BTreeMap<NodeName, u32>) {
         let persistent = rounds.iter().filter(|(_, rounds)| **rounds > GRACE_ROUNDS);
         let nodes: Vec<NodeName> = persistent.map(|(node, _)| node.clone()).collect();
-        self.0.differing_nodes.set(nodes.len() as i64);
+        self.0.diverged_gauge.set(nodes.len() as i64);
         *self
             .0
-            .differing
+            .diverged_peers
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = nodes;
     }
@@ -420,12 +421,12 @@ impl Documents {
                     .queries
                     .query(node, TOPIC, &query, FETCH_TIMEOUT)
                     .await?;
-                let DocumentReply::Fetched(texts, more) = reply else {
+                let DocumentReply::Fetched(texts, has_more) = reply else {
                     bail!("it gave the answer to another question");
                 };
                 disk_error = self.store_received(&texts).await?.or(disk_error);
                 received += texts.len();
-                if !more || texts.is_empty() {
+                if !has_more || texts.is_empty() {
                     break;
                 }
             }

@@ -276,8 +276,8 @@ struct DocumentsInner {
     /// Whether the initial sync with the peers is complete.
     caught_up: watch::Sender<bool>,
     /// The peers whose documents have differed for several seconds.
-    differing: Mutex<Vec<NodeName>>,
-    differing_nodes: IntGauge,
+    diverged_peers: Mutex<Vec<NodeName>>,
+    diverged_gauge: IntGauge,
 }
 
 /// The dependencies of [`Documents`].
@@ -309,20 +309,20 @@ impl Documents {
     ///
     /// # Errors
     /// Fails if the metric is already registered.
-    pub fn start(parts: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
+    pub fn start(deps: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
         let DocumentsDeps {
             stored,
             handle,
             queries,
             rng,
             transition_check,
-        } = parts;
-        let differing_nodes = IntGauge::new(
+        } = deps;
+        let diverged_gauge = IntGauge::new(
             "castor_documents_differing_nodes",
             "Nodes whose stored definitions or settings have differed from this node's for \
              several seconds.",
         )?;
-        registry.register(Box::new(differing_nodes.clone()))?;
+        registry.register(Box::new(diverged_gauge.clone()))?;
         let versions = stored.versions().clone();
         let digest = versions.read().digest();
         let this = Self(Arc::new(DocumentsInner {
@@ -338,8 +338,8 @@ impl Documents {
             changed: watch::channel(digest).0,
             applied: watch::channel(None).0,
             caught_up: watch::channel(false).0,
-            differing: Mutex::default(),
-            differing_nodes,
+            diverged_peers: Mutex::default(),
+            diverged_gauge,
         }));
         this.load_data_keys();
         let responder = this.clone();

@@ -225,11 +225,11 @@ fn plan_import(
     for (id, entries) in by_document {
         let latest = versions.latest(&id);
         let content = latest.and_then(DocumentVersion::content);
-        let mut names = content.map(parse).transpose()?.unwrap_or_default();
+        let mut shard = content.map(parse).transpose()?.unwrap_or_default();
         let changed = entries.into_iter().filter(|entry| {
-            let users = names.entry(entry.entity_id.clone()).or_default();
+            let users = shard.entry(entry.entity_id.clone()).or_default();
             match action {
-                NameIdAction::Import => set_name(users, entry, rng),
+                NameIdAction::Import => upsert_name_id(users, entry, rng),
                 NameIdAction::Remove => users.remove(&entry.user).is_some(),
             }
         });
@@ -237,11 +237,11 @@ fn plan_import(
         if changed == 0 {
             continue;
         }
-        names.retain(|_, users| !users.is_empty());
+        shard.retain(|_, users| !users.is_empty());
         plan.changed += changed;
         plan.changes.push(DocumentChange {
             id,
-            content: (!names.is_empty()).then(|| serde_json::json!(names).to_string()),
+            content: (!shard.is_empty()).then(|| serde_json::json!(shard).to_string()),
             precondition: match (latest, content) {
                 (Some(latest), Some(_)) => Precondition::Version(latest.stamp().clone()),
                 _ => Precondition::Absent,
@@ -252,7 +252,7 @@ fn plan_import(
 }
 
 /// Stores an entry, and returns whether it changed.
-fn set_name(users: &mut NameIdsByUser, entry: &ImportedNameId, rng: &Rng) -> bool {
+fn upsert_name_id(users: &mut NameIdsByUser, entry: &ImportedNameId, rng: &Rng) -> bool {
     let previous = users.get(&entry.user);
     let id = match (&entry.name, previous) {
         (Some(name), _) => name.clone(),

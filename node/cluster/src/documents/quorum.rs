@@ -58,8 +58,8 @@ impl Documents {
     ) -> Result<(), DocumentChangeError> {
         let started = timer_now();
         while started.elapsed() < RECONFIGURATION_TIMEOUT {
-            let view = self.0.handle.reachability();
-            if let Some(list) = &view.voters.list {
+            let reachability = self.0.handle.reachability();
+            if let Some(list) = &reachability.voters.list {
                 let peers = match &operation {
                     QuorumOperation::Read(query) => self.read_from_voters(list, query).await,
                     QuorumOperation::Write(peers) => {

@@ -94,19 +94,19 @@ impl Documents {
                 .chain(keys_note),
         );
         let transitions = self.prepare_transitions(&changes).await?;
-        let new = self.add_revocations(
+        let new_versions = self.add_revocations(
             self.restored_versions(&restore, changes, author)?,
             &transitions,
         )?;
-        let settled = self.add_revocations(
+        let merge_versions = self.add_revocations(
             self.restored_versions(&restore, merges, author)?,
             &transitions,
         )?;
-        let versions = [restore.versions, settled, new.clone()].concat();
+        let versions = [restore.versions, merge_versions, new_versions.clone()].concat();
         let written = self.write(versions).await?;
         let (stored_on, pending_on) = self.replicate(&written.new).await;
         Ok(SavedChanges {
-            versions: new,
+            versions: new_versions,
             stored_on,
             pending_on,
             notes,

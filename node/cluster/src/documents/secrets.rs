@@ -138,7 +138,7 @@ impl DataKeyVault {
         ClusterKey::new(id, Zeroizing::new(rng.bytes()), now_ms)
     }
 
-    pub(super) fn newest_date(&self) -> Option<WallMs> {
+    pub(super) fn newest_created_at(&self) -> Option<WallMs> {
         Some(self.keys()?.current().key().created())
     }
 

@@ -78,8 +78,8 @@ async fn stolen_data_key_cannot_decrypt_secrets_after_ban() {
         .unwrap()
         .versions
         .remove(0);
-    let (thief, stolen_ring) = (DataKeyVault::default(), n1.cluster.handle().keyring());
-    thief.load(n1.documents.versions().read().iter(), &stolen_ring);
+    let (attacker_vault, stolen_ring) = (DataKeyVault::default(), n1.cluster.handle().keyring());
+    attacker_vault.load(n1.documents.versions().read().iter(), &stolen_ring);
 
     n1.key_manager
         .set_ban(&NodeName::parse("n3").unwrap(), true)
@@ -93,11 +93,13 @@ async fn stolen_data_key_cannot_decrypt_secrets_after_ban() {
         .unwrap()
         .versions
         .remove(0);
-    thief.load(n1.documents.versions().read().iter(), &stolen_ring);
-    for (version, is_stolen) in [(old, true), (new, false)] {
+    attacker_vault.load(n1.documents.versions().read().iter(), &stolen_ring);
+    for (version, can_decrypt) in [(old, true), (new, false)] {
         assert_eq!(
-            thief.open(version.id(), version.content().unwrap()).is_ok(),
-            is_stolen
+            attacker_vault
+                .open(version.id(), version.content().unwrap())
+                .is_ok(),
+            can_decrypt
         );
         assert_eq!(
             n1.documents.plaintext(&version).unwrap().unwrap().as_str(),

@@ -42,7 +42,12 @@ impl KeyManager {
 
     /// Once all nodes have completed the replacement of a token, rotates the keys that the old one could obtain.
     async fn rotate_after_token_replacement(&self) -> Result<(), KeyChangeError> {
-        let round = self.0.join.borrow().as_ref().and_then(|join| join.round);
+        let round = self
+            .0
+            .join_keys
+            .borrow()
+            .as_ref()
+            .and_then(|join| join.round);
         let Some((KeyLineage::LAST_ROUND, replaced_at)) = round else {
             return Ok(());
         };
@@ -69,7 +74,7 @@ impl KeyManager {
     pub(super) async fn run(self) {
         let mut peer_notes = self.0.handle.board().peer_notes();
         let mut ticker = interval(MAINTENANCE_INTERVAL);
-        let mut join_keys = self.0.join.subscribe();
+        let mut join_keys = self.0.join_keys.subscribe();
         loop {
             let is_due = tokio::select! {
                 result = peer_notes.changed() => match result {
@@ -105,7 +110,7 @@ impl KeyManager {
         announced: &BTreeMap<NodeName, GossipNotes>,
         now: WallMs,
     ) -> bool {
-        let join = self.0.join.borrow().clone();
+        let join = self.0.join_keys.borrow().clone();
         let has_joined =
             join.is_some_and(|join| gossip::merge_by_join_key(state, announced, &join.ring, now));
         gossip::merge(state, announced, now) || has_joined
@@ -135,12 +140,12 @@ impl KeyManager {
         if !is_leader || status.upgrade == UpgradeState::Open {
             return;
         }
-        let limit = self.0.live.load().cluster.rotate_keys_after;
+        let max_key_age = self.0.live.load().cluster.rotate_keys_after;
         let created = self.state().current().map(|entry| entry.key.created());
         let age = created.map(|created| self.0.handle.wall_now().millis_since(created));
-        let is_due = limit
+        let is_due = max_key_age
             .zip(age)
-            .is_some_and(|(limit, age)| age > limit.as_millis());
+            .is_some_and(|(max_key_age, age)| age > max_key_age.as_millis());
         let work = async {
             if is_due {
                 let key = self.install_within(PROPAGATION_TIMEOUT).await?;

@@ -140,12 +140,12 @@ struct KeyManagerInner {
     path: PathBuf,
     initial_keys: Vec<KeyId>,
     state: Mutex<ClusterKeyState>,
-    join: watch::Sender<Option<JoinKeys>>,
+    join_keys: watch::Sender<Option<JoinKeys>>,
     lineage: KeyLineage,
     /// Held until a state change is stored and announced. True if the last one was not stored.
     unsaved: tokio::sync::Mutex<bool>,
     command_lock: tokio::sync::Mutex<()>,
-    created: GaugeVec,
+    created_gauge: GaugeVec,
 }
 
 /// Keeps this node's keys and bans in sync with the cluster. Cheap to clone.
@@ -174,7 +174,7 @@ impl KeyManager {
     /// Fails if the metric is already registered.
     pub fn start(
         stored: StoredClusterKeys,
-        parts: KeyManagerDeps,
+        deps: KeyManagerDeps,
         registry: &Registry,
     ) -> prometheus::Result<Self> {
         let KeyManagerDeps {
@@ -182,15 +182,15 @@ impl KeyManager {
             live,
             rng,
             documents,
-        } = parts;
-        let created = GaugeVec::new(
+        } = deps;
+        let created_gauge = GaugeVec::new(
             Opts::new(
                 "castor_cluster_key_created_timestamp_seconds",
                 "Creation time of each key in the key ring, by public id.",
             ),
             &["key"],
         )?;
-        registry.register(Box::new(created.clone()))?;
+        registry.register(Box::new(created_gauge.clone()))?;
         let unsaved = tokio::sync::Mutex::new(stored.is_being_replaced());
         let manager = Self(Arc::new(KeyManagerInner {
             handle,
@@ -201,10 +201,10 @@ impl KeyManager {
             initial_keys: stored.initial_keys,
             lineage: stored.lineage,
             state: Mutex::new(stored.state),
-            join: watch::Sender::new(stored.join),
+            join_keys: watch::Sender::new(stored.join_keys),
             unsaved,
             command_lock: tokio::sync::Mutex::default(),
-            created,
+            created_gauge,
         }));
         let state = manager.state();
         manager.enforce_bans(&state);
@@ -270,7 +270,7 @@ impl KeyManager {
         let keys = stored::read_join_keys(&self.0.live.load())?;
         stored::announce(self.0.handle.board(), keys.as_ref());
         let label = keys.as_ref().map(JoinKeys::label);
-        self.0.join.send_if_modified(|join| {
+        self.0.join_keys.send_if_modified(|join| {
             std::mem::replace(join, keys).as_ref().map(JoinKeys::label) != label
         });
         Ok(())
@@ -604,18 +604,18 @@ impl KeyManager {
     }
 
     fn publish(&self, state: &ClusterKeyState) {
-        self.0.created.reset();
+        self.0.created_gauge.reset();
         for entry in state.sorted_keys() {
             let created = self
                 .0
-                .created
+                .created_gauge
                 .with_label_values(&[&entry.key.id().to_string()]);
             created.set(entry.key.created().as_millis() as f64 / 1_000.0);
         }
         let (board, rng) = (self.0.handle.board(), &self.0.rng);
         let for_joining = gossip::encode_for_joining(
             state,
-            self.0.join.borrow().as_ref().map(|join| &*join.ring),
+            self.0.join_keys.borrow().as_ref().map(|join| &*join.ring),
             rng,
         );
         let published = board.publish(gossip::RING_PREFIX, &gossip::encode(state, rng));
@@ -640,12 +640,16 @@ impl KeyManager {
             let missing = {
                 let gossip = peer_notes.borrow_and_update();
                 let ring = self.0.handle.keyring();
-                let lacks = |node: &&NodeName| {
+                let lacks_record = |node: &&NodeName| {
                     let records = gossip.get(*node).map(|notes| gossip::decode(notes, &ring));
                     !self.is_banned(node)
                         && !records.is_some_and(|records| records.iter().any(&matches))
                 };
-                members.iter().filter(lacks).cloned().collect::<Vec<_>>()
+                members
+                    .iter()
+                    .filter(lacks_record)
+                    .cloned()
+                    .collect::<Vec<_>>()
             };
             if missing.is_empty() {
                 return Ok(());

@@ -355,18 +355,18 @@ pub(super) mod tests {
     proptest! {
         #[test]
         fn merge_is_order_independent(
-            (facts, shuffled) in prop::collection::vec(any_record(), 0..20)
-                .prop_flat_map(|facts| (Just(facts.clone()), Just(facts).prop_shuffle()))
+            (records, shuffled) in prop::collection::vec(any_record(), 0..20)
+                .prop_flat_map(|records| (Just(records.clone()), Just(records).prop_shuffle()))
         ) {
-            let learn = |facts: &[KeyRecord]| {
+            let merge_all = |records: &[KeyRecord]| {
                 let mut state = ClusterKeyState::default();
                 state.merge(KeyRecord::Key(test_key(4, Some(0))));
-                for record in facts {
+                for record in records {
                     state.merge(record.clone());
                 }
                 describe(&state)
             };
-            prop_assert_eq!(learn(&facts), learn(&shuffled));
+            prop_assert_eq!(merge_all(&records), merge_all(&shuffled));
         }
 
         #[test]

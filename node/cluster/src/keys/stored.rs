@@ -23,7 +23,7 @@ pub struct StoredClusterKeys {
     /// The keys that the node was set up with.
     pub(super) initial_keys: Vec<KeyId>,
     pub(super) state: ClusterKeyState,
-    pub(super) join: Option<JoinKeys>,
+    pub(super) join_keys: Option<JoinKeys>,
     pub(super) lineage: KeyLineage,
     has_foreign_file: bool,
     ring: Arc<KeyRing>,
@@ -43,12 +43,12 @@ impl StoredClusterKeys {
         );
         let initial_keys = ring.iter().map(KeyEntry::id).collect();
         let ring = state.ring().context("no key is in use")?;
-        let join = read_join_keys(config)?;
+        let join_keys = read_join_keys(config)?;
         Ok(Self {
             path,
             initial_keys,
             state,
-            join,
+            join_keys,
             lineage: lineage.clone(),
             has_foreign_file,
             ring: Arc::new(ring),
@@ -87,14 +87,14 @@ impl StoredClusterKeys {
     /// Installs the bans and join keys in the network layer. Call this before any peer can connect.
     pub fn set_admission(&self, board: &GossipBoard, local: &NodeName) {
         board.set_banned(self.state.bans_except(local));
-        announce(board, self.join.as_ref());
+        announce(board, self.join_keys.as_ref());
     }
 
     /// Returns whether the ring comes from a join token that is being replaced. The state must then
     /// be written even if unchanged: the final token has only the new key, and a state file without
     /// it would look like another cluster's.
     pub(super) fn is_being_replaced(&self) -> bool {
-        self.join.is_some() && self.initial_keys.len() > 1
+        self.join_keys.is_some() && self.initial_keys.len() > 1
     }
 
     /// Returns the effective key ring.

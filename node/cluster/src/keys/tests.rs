@@ -11,12 +11,12 @@ use crate::testing::{TestCluster, TestClusterNode, wait_until};
 fn put_secret(key: &str) -> DocumentChange {
     DocumentChange {
         id: DocumentId::new(SAML_KEY, key),
-        content: Some(text(key)),
+        content: Some(secret_text(key)),
         precondition: Precondition::Any,
     }
 }
 
-fn text(key: &str) -> String {
+fn secret_text(key: &str) -> String {
     format!("PRIVATE {key}")
 }
 
@@ -26,7 +26,7 @@ impl TestClusterNode {
         let version = versions.latest(&DocumentId::new(SAML_KEY, key)).cloned();
         drop(versions);
         let plain = version.and_then(|version| self.documents.plaintext(&version).ok()?);
-        plain.is_some_and(|plain| *plain == text(key))
+        plain.is_some_and(|plain| *plain == secret_text(key))
     }
 
     fn versions(&self) -> Vec<DocumentVersion> {

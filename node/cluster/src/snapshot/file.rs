@@ -290,22 +290,22 @@ mod tests {
         let original = std::fs::read(&path).unwrap();
         let text = String::from_utf8_lossy(&original);
         assert!(!text.contains("ada"), "the file is encrypted");
-        let readable = |bytes: &[u8]| {
+        let try_read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             let mut reader = SnapshotReader::open(&path, &ring).ok().flatten()?;
             while !reader.next_entries().ok()?.is_empty() {}
             Some(())
         };
-        assert!(readable(&original).is_some());
+        assert!(try_read(&original).is_some());
         for offset in [3, 30, original.len() / 2, original.len() - 1] {
             let mut changed = original.clone();
             changed[offset] ^= 1;
             assert!(
-                readable(&changed).is_none(),
+                try_read(&changed).is_none(),
                 "undetected bit flip at {offset}"
             );
             assert!(
-                readable(&original[..offset]).is_none(),
+                try_read(&original[..offset]).is_none(),
                 "undetected truncation at {offset}"
             );
         }

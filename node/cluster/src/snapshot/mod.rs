@@ -225,11 +225,11 @@ impl SessionSnapshots {
         if !self.enabled || !self.handle.progress().borrow().bootstrapped {
             return Ok(None);
         }
-        let (now, date) = (self.handle.now(), self.handle.wall_now());
+        let (now, wall_time) = (self.handle.now(), self.handle.wall_now());
         let header = SnapshotHeader {
             stop_id: stop_id.clone(),
             members: participants.clone(),
-            clock_offset_ms: -date.offset_from(now),
+            clock_offset_ms: -wall_time.offset_from(now),
         };
         let (path, handle, rng) = (temp_path.to_owned(), self.handle.clone(), self.rng.clone());
         let write = move || file::write(&path, &header, handle.store(), &handle.keyring(), &rng);

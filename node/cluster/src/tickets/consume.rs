@@ -165,14 +165,14 @@ impl Tickets {
             return ConsumeOutcome::Rejected(TicketRejection::Unknown);
         };
         // The proxy-granting ticket may be from a session that this one has replaced.
-        let proxy = body
+        let pgt = body
             .ancestors
             .iter()
             .skip(1)
             .next_back()
             .and_then(|key| self.handle.store().find(key));
-        let session = proxy
-            .and_then(|proxy| self.replaced_session(proxy.body.root()))
+        let session = pgt
+            .and_then(|pgt| self.replaced_session(pgt.body.root()))
             .unwrap_or(session);
         ConsumeOutcome::Accepted(Box::new(ClaimedTicket {
             payload: body.payload.clone(),
@@ -216,18 +216,18 @@ impl Tickets {
 fn claim_id(key: &[u8; 32], request: &ClaimRequest<'_>) -> ClaimId {
     let mut hasher = blake3::Hasher::new_keyed(key);
     // Prefix each field with its length, so that different requests never produce the same bytes.
-    let mut text = |text: Option<&str>| {
-        let text = text.unwrap_or("\u{0}");
-        hasher.update(&(text.len() as u64).to_le_bytes());
-        hasher.update(text.as_bytes());
+    let mut field = |field: Option<&str>| {
+        let field = field.unwrap_or("\u{0}");
+        hasher.update(&(field.len() as u64).to_le_bytes());
+        hasher.update(field.as_bytes());
     };
-    text(Some(request.request_id));
-    text(Some(request.endpoint));
-    text(Some(request.ticket.as_str()));
-    text(Some(request.service));
-    text(request.pgt_url);
-    text(Some(if request.renew { "renew" } else { "" }));
-    text(request.format);
+    field(Some(request.request_id));
+    field(Some(request.endpoint));
+    field(Some(request.ticket.as_str()));
+    field(Some(request.service));
+    field(request.pgt_url);
+    field(Some(if request.renew { "renew" } else { "" }));
+    field(request.format);
     let mut id = [0; 16];
     hasher.finalize_xof().fill(&mut id);
     ClaimId(id)

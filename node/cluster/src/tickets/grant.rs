@@ -47,10 +47,10 @@ pub struct OfflineAccess {
 impl OfflineAccess {
     /// Decodes a ticket's fields. Returns `None` for a browser session.
     pub fn from_fields(fields: &Fields) -> Option<Self> {
-        let (from, application) = fields.get(OFFLINE)?.split_first_chunk()?;
+        let (session_key, client_id) = fields.get(OFFLINE)?.split_first_chunk()?;
         Some(Self {
-            browser_session: TicketKey(*from),
-            client_id: String::from_utf8_lossy(application).into_owned(),
+            browser_session: TicketKey(*session_key),
+            client_id: String::from_utf8_lossy(client_id).into_owned(),
         })
     }
 
@@ -142,7 +142,7 @@ impl Tickets {
             browser_session: session.key(),
             client_id: client_id.to_owned(),
         };
-        let new = NewReusableTicket {
+        let new_ticket = NewReusableTicket {
             id: Some(id),
             lifetime_ms,
             idle_ms: 0,
@@ -158,7 +158,7 @@ impl Tickets {
             key_id: Some(key_id),
             fields: offline.to_fields()?,
         };
-        created_session(self.handle.create(new).await?)
+        created_session(self.handle.create(new_ticket).await?)
     }
 
     /// Ends a user's oldest offline sessions at a client if they exceed the limit. They accumulate
@@ -200,7 +200,7 @@ impl Tickets {
     ) -> Result<(), TicketError> {
         let derived = self.derive_from_code(code, TicketKind::Pgt);
         let (id, key_id) = derived.ok_or(TicketError::Unavailable)?;
-        let new = NewReusableTicket {
+        let new_ticket = NewReusableTicket {
             id: Some(id),
             lifetime_ms,
             idle_ms: 0,
@@ -214,7 +214,7 @@ impl Tickets {
             key_id: Some(key_id),
             fields: Fields::default(),
         };
-        self.handle.create(new).await?;
+        self.handle.create(new_ticket).await?;
         Ok(())
     }
 

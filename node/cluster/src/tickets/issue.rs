@@ -19,8 +19,8 @@ impl Tickets {
         service: St,
         lifetime_secs: Option<u32>,
     ) -> Result<TicketId, TicketError> {
-        let new = self.new_service_ticket(vec![session.key()], service, lifetime_secs);
-        let issued = self.handle.issue(new).await?;
+        let new_ticket = self.new_service_ticket(vec![session.key()], service, lifetime_secs);
+        let issued = self.handle.issue(new_ticket).await?;
         Ok(issued.body.id.clone())
     }
 

@@ -166,8 +166,8 @@ impl Tickets {
             return Ok(None);
         }
         self.limit_metrics.increment("ended");
-        let missing = destroyed.missing;
-        Ok(Some((services_to_notify(destroyed), missing)))
+        let unacknowledged = destroyed.missing;
+        Ok(Some((services_to_notify(destroyed), unacknowledged)))
     }
 
     /// Visits the user's live browser sessions on this node.

@@ -176,12 +176,12 @@ impl Replica {
     }
 
     /// Converts a ticket time to wall-clock time.
-    pub fn date(&self, time: TicketTime) -> WallMs {
+    pub fn to_wall_time(&self, time: TicketTime) -> WallMs {
         self.handle.to_wall_time(time)
     }
 
     /// Returns the current wall-clock time.
-    pub fn date_now(&self) -> WallMs {
+    pub fn wall_now(&self) -> WallMs {
         self.handle.wall_now()
     }
 

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use castor_proto::ids::ClaimId;
 use castor_proto::time::WallMs;
-use castor_replication::engine::{AcceptorSet, ClaimOutcome, Code, MfaQuorum, OneTimeToken, Value};
+use castor_replication::engine::{
+    AcceptorSet, ClaimOutcome, Code, MfaQuorum, OneTimeToken, OneTimeValue,
+};
 use castor_util::clock::timer_now;
 
 use super::Replica;
 
 /// The maximum validity period of a single-use value.
-pub const MAX_VALUE_LIFETIME_MS: u64 = Value::MAX_LIFETIME_MS;
+pub const MAX_VALUE_LIFETIME_MS: u64 = OneTimeValue::MAX_LIFETIME_MS;
 
 /// How long a claim is retried while the voters change.
 const RECONFIGURATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,9 +68,13 @@ impl Replica {
         attempt: &str,
         deciders: &AcceptorSet,
     ) -> SingleUseOutcome {
-        let of = u128::from_le_bytes(digest_128(credential));
-        self.decide_once(OneTimeToken::Code(Code { of, step }), attempt, deciders)
-            .await
+        let digest = u128::from_le_bytes(digest_128(credential));
+        self.decide_once(
+            OneTimeToken::Code(Code { of: digest, step }),
+            attempt,
+            deciders,
+        )
+        .await
     }
 
     /// Marks a time-limited value as used, such as the id of a signed message. `value` must be
@@ -85,9 +91,13 @@ impl Replica {
         attempt: &str,
         deciders: &AcceptorSet,
     ) -> SingleUseOutcome {
-        let of = u128::from_le_bytes(digest_128(value));
+        let digest = u128::from_le_bytes(digest_128(value));
         self.decide_once(
-            OneTimeToken::Value(Value { of, since, until }),
+            OneTimeToken::Value(OneTimeValue {
+                digest,
+                since,
+                until,
+            }),
             attempt,
             deciders,
         )
@@ -96,14 +106,14 @@ impl Replica {
 
     async fn decide_once(
         &self,
-        once: OneTimeToken,
+        token: OneTimeToken,
         attempt: &str,
         deciders: &AcceptorSet,
     ) -> SingleUseOutcome {
         let claim = ClaimId(digest_128(attempt.as_bytes()));
         let (started, mut is_retry) = (timer_now(), false);
         let outcome = loop {
-            let outcome = self.handle.use_once(once, deciders.clone(), claim).await;
+            let outcome = self.handle.use_once(token, deciders.clone(), claim).await;
             let may_retry = matches!(outcome, ClaimOutcome::NoQuorum)
                 && self.handle.reachability().voters.is_changing;
             if !may_retry || started.elapsed() > RECONFIGURATION_TIMEOUT {

@@ -75,7 +75,7 @@ impl Tickets {
             callback: callback.to_owned(),
             proxies,
         };
-        let new = NewReusableTicket {
+        let new_ticket = NewReusableTicket {
             id: Some(ids.id.clone()),
             lifetime_ms: lifetime_secs.map_or(UNLIMITED_LIFETIME_MS, |s| u64::from(s) * 1000),
             // It has no idle time of its own, because it ends with its session.
@@ -85,7 +85,7 @@ impl Tickets {
             key_id: Some(key_id),
             fields: Fields::default(),
         };
-        self.handle.create(new).await?;
+        self.handle.create(new_ticket).await?;
         Ok(ids)
     }
 
@@ -157,7 +157,7 @@ impl Tickets {
             .chain(chain)
             .chain([pgt.key])
             .collect();
-        let new = NewSingleUseTicket {
+        let new_ticket = NewSingleUseTicket {
             ancestors,
             lifetime_ms: self.policy().proxy_ticket_lifetime_ms(lifetime_secs),
             payload: Payload::Pt(Pt {
@@ -168,7 +168,7 @@ impl Tickets {
                 proxies,
             }),
         };
-        let issued = self.handle.issue(new).await?;
+        let issued = self.handle.issue(new_ticket).await?;
         Ok(issued.body.id.clone())
     }
 
@@ -177,12 +177,12 @@ impl Tickets {
     /// not change them.
     fn derive_pgt_ids(&self, claim: &ClaimRequest<'_>) -> Option<(IssuedPgt, u32)> {
         let ring = self.keyring();
-        let entry = ring
+        let issuing_key = ring
             .iter()
             .find(|key| claim.ticket.is_genuine(key.subkey(KeyPurpose::TicketCheck)))?;
         let claim_id = self.claim_id(claim);
         let derive = |kind: TicketKind| {
-            let mut hasher = blake3::Hasher::new_keyed(entry.subkey(KeyPurpose::Derive));
+            let mut hasher = blake3::Hasher::new_keyed(issuing_key.subkey(KeyPurpose::Derive));
             hasher.update(kind.prefix().as_bytes());
             hasher.update(&[0]);
             hasher.update(claim.ticket.as_str().as_bytes());
@@ -190,13 +190,13 @@ impl Tickets {
             hasher.update(&claim_id.0);
             let mut reader = hasher.finalize_xof();
             let random = random_part(&mut |bytes| reader.fill(bytes));
-            let check = entry.subkey(KeyPurpose::TicketCheck);
+            let check = issuing_key.subkey(KeyPurpose::TicketCheck);
             TicketId::derive(kind, claim.ticket, &random, check)
         };
         let ids = IssuedPgt {
             id: derive(TicketKind::Pgt)?,
             iou: derive(TicketKind::PgtIou)?,
         };
-        Some((ids, entry.id().0))
+        Some((ids, issuing_key.id().0))
     }
 }

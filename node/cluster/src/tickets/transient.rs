@@ -42,12 +42,12 @@ impl Replica {
         state: Tst,
         lifetime: Duration,
     ) -> Result<TicketId, TicketError> {
-        let new = NewSingleUseTicket {
+        let new_ticket = NewSingleUseTicket {
             ancestors: Vec::new(),
             lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
             payload: Payload::Tst(state),
         };
-        Ok(self.handle.issue(new).await?.body.id.clone())
+        Ok(self.handle.issue(new_ticket).await?.body.id.clone())
     }
 
     /// Consumes stored state. Returns `None` if it was already consumed or has expired. The same

@@ -139,12 +139,12 @@ impl VoterManager {
 
     /// Announces this node's state by gossip. Returns whether all nodes agree and nothing is pending, so that no poll is needed.
     fn compare_with_peers(&self, local: &VoterReply) -> bool {
-        let (list, view) = (local.record.list.as_ref(), self.handle.reachability());
+        let (list, reachability) = (local.record.list.as_ref(), self.handle.reachability());
         let id = list.map(VoterList::id).unwrap_or_default();
         let is_settled = match list {
             Some(list) => {
                 (local.target.is_empty() || local.target == list.names)
-                    && (view.voters.is_in_force || !list.names.contains(self.handle.node()))
+                    && (reachability.voters.is_in_force || !list.names.contains(self.handle.node()))
             }
             None => local.target.is_empty(),
         };
@@ -162,7 +162,7 @@ impl VoterManager {
         });
         is_settled
             && has_quorum
-            && view.voters.blocked.is_none()
+            && reachability.voters.blocked.is_none()
             && peer_notes.values().all(|notes| {
                 notes_in_namespace(notes, VOTERS_TOPIC).any(|(_, peer_state)| peer_state == state)
             })

@@ -197,7 +197,7 @@ async fn call_hook(
         .as_ref()
         .and_then(|(_, matched)| matched.definition.as_ref().ok());
     if let Some((user, handler)) = &mut report.user {
-        let trial = hook::HookTest {
+        let hook_test = hook::HookTest {
             config,
             outbound: &outbound,
             handler,
@@ -205,7 +205,7 @@ async fn call_hook(
             service: matched.map(|service| &**service),
             address: args.address,
         };
-        report.hook = trial.run(user).await;
+        report.hook = hook_test.run(user).await;
     }
     Ok(())
 }
@@ -399,7 +399,7 @@ async fn query_handler(
     password: Option<&Zeroizing<String>>,
 ) -> HandlerResult {
     let result = |outcome: &str, account| HandlerResult::new(handler, outcome, account);
-    let (verdict, success_text) =
+    let (handler_outcome, success_text) =
         match password.map(|password| PasswordCredential::new(name, password)) {
             None if !handler.supports_lookup() => {
                 return result(
@@ -419,7 +419,7 @@ async fn query_handler(
                 );
             }
         };
-    match verdict {
+    match handler_outcome {
         HandlerOutcome::Accepted(account, details) => HandlerResult {
             stored_name: details.stored_name,
             ..result(success_text, Some(account))

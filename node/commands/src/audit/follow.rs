@@ -79,8 +79,8 @@ impl FileFollower {
             Err(error) => return Err(error),
         };
         let (current, on_disk) = (self.file.metadata()?, file.metadata()?);
-        let same = (current.dev(), current.ino()) == (on_disk.dev(), on_disk.ino());
-        Ok((!same || on_disk.len() < self.offset).then_some(file))
+        let is_same_file = (current.dev(), current.ino()) == (on_disk.dev(), on_disk.ino());
+        Ok((!is_same_file || on_disk.len() < self.offset).then_some(file))
     }
 
     fn switch_to(&mut self, file: File) {

@@ -188,7 +188,7 @@ impl EventFilter {
     }
 
     fn matches(&self, event: &EventSummary<'_>) -> bool {
-        let action = self.actions.is_empty()
+        let matches_action = self.actions.is_empty()
             || self
                 .actions
                 .iter()
@@ -197,7 +197,7 @@ impl EventFilter {
             let actual = event.who.unwrap_or_default();
             UserKey::new(actual) == UserKey::new(user)
         };
-        action && self.user.as_deref().is_none_or(is_user)
+        matches_action && self.user.as_deref().is_none_or(is_user)
     }
 }
 

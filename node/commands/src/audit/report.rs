@@ -169,18 +169,18 @@ pub(super) fn collect_warnings(tally: &AuditTally) -> Vec<String> {
 }
 
 fn describe_gap(tally: &AuditTally, node: &NodeTally, gap: &EventGap) -> String {
-    let elsewhere = format!(
+    let peer_activity = format!(
         "while the other nodes recorded {}",
         format_count(gap.peer_events, "event", "events")
     );
     let (first, last) = node.first_last_ms.unwrap_or_default();
     if gap.to_ms == tally.interval.to_ms {
-        format!("stops at {} {elsewhere}", format_time(last))
+        format!("stops at {} {peer_activity}", format_time(last))
     } else if gap.from_ms == tally.interval.from_ms {
-        format!("begins at {} {elsewhere}", format_time(first))
+        format!("begins at {} {peer_activity}", format_time(first))
     } else {
         let (from, to) = (format_time(gap.from_ms), format_time(gap.to_ms));
-        format!("is silent from {from} to {to} {elsewhere}")
+        format!("is silent from {from} to {to} {peer_activity}")
     }
 }
 

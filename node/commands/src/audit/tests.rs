@@ -289,12 +289,12 @@ fn report_distinguishes_usage_errors_from_failures() {
     let gzip = file("b.log.gz", &[0x1f, 0x8b, 8, 0]);
     let missing = dir.path().join("none").display().to_string();
     let folder = dir.path().display().to_string();
-    let conf = |text: &str| file("castor.toml", text.as_bytes());
+    let write_config = |text: &str| file("castor.toml", text.as_bytes());
     let dates = ["--from", DAY, "--to", DAY];
     let report = |extra: &[&str]| run_report(&[&dates, extra].concat());
     report(&[&good]).unwrap();
     report(&[&good, "--json"]).unwrap();
-    let with_file = conf(&format!(
+    let with_file = write_config(&format!(
         "[audit]\noutput=\"file\"\nfile={good:?}\n[node]\nname=\"cas1\""
     ));
     report(&["--config", &with_file]).unwrap();
@@ -308,7 +308,7 @@ fn report_distinguishes_usage_errors_from_failures() {
         report(&[&good, &missing]),
         Err(CommandError::Failed(_))
     ));
-    let without_file = conf("[node]\nname=\"cas1\"");
+    let without_file = write_config("[node]\nname=\"cas1\"");
     assert!(matches!(
         report(&["--config", &without_file]),
         Err(CommandError::Usage(_))

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::client::{AdminClient, NodeArgs, encode_form, parse_response};
-use crate::sessions::age;
+use crate::sessions::parse_age_secs;
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
 use castor_api::refusals::{RefusalList, RefusalRecord};
@@ -20,10 +20,10 @@ pub(super) struct WhyArgs {
     #[arg(long)]
     reference: Option<String>,
     /// Only refusals at most this old: seconds, or a duration such as 90m, 2h or 7d.
-    #[arg(long, value_name = "AGE", value_parser = age)]
+    #[arg(long, value_name = "AGE", value_parser = parse_age_secs)]
     since: Option<u64>,
     /// Only refusals at least this old.
-    #[arg(long, value_name = "AGE", value_parser = age)]
+    #[arg(long, value_name = "AGE", value_parser = parse_age_secs)]
     until: Option<u64>,
     /// Shows logins to federation SPs instead of refusals, and why each attribute was released or
     /// withheld.

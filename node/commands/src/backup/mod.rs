@@ -358,7 +358,7 @@ fn restore(backup: &BackupContents, args: &RestoreArgs) -> CommandResult {
     let response = client.post_json("/admin/v1/backup/preview", &request)?;
     let preview: RestorePreview = parse_response(&response)?;
     let mut planned = DocumentDiff::from_previews(preview.changes, None);
-    let replaced = preview::replacement_warnings(&planned, 1);
+    let warnings = preview::replacement_warnings(&planned, 1);
     let skipped = match preview.left_out {
         Some(skipped) => skipped,
         None if args.secrets => Vec::new(),
@@ -378,7 +378,7 @@ fn restore(backup: &BackupContents, args: &RestoreArgs) -> CommandResult {
             Some(preview::KEPT),
         ));
         preview.notes.iter().for_each(|note| print_stderr(note));
-        print_stderr(&replaced.join("\n"));
+        print_stderr(&warnings.join("\n"));
         if args.json {
             return print_json(
                 &planned
@@ -389,8 +389,8 @@ fn restore(backup: &BackupContents, args: &RestoreArgs) -> CommandResult {
         }
         return print(&preview::render_table(&planned));
     }
-    preview::confirm(&replaced, args.yes)?;
-    let response = client.send_json("/admin/v1/backup", &request)?;
+    preview::confirm(&warnings, args.yes)?;
+    let response = client.post_json_quietly("/admin/v1/backup", &request)?;
     let result: DocumentsChanged = parse_response(&response)?;
     result.notes.iter().for_each(|note| print_stderr(note));
     if args.json {

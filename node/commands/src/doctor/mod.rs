@@ -265,8 +265,8 @@ mod tests {
     fn errors_of_queried_node_are_listed() {
         let message =
             |node: &str| format!("{node} works without 1 part of its files or directories.");
-        let bad = |node| CheckOutcome::failure("file-mistake", message(node), "");
-        let mut checks = vec![("files", bad("cas1")), ("files", bad("cas2"))];
+        let failure = |node| CheckOutcome::failure("file-mistake", message(node), "");
+        let mut checks = vec![("files", failure("cas1")), ("files", failure("cas2"))];
         let status = NodeStatus {
             node: "cas1".to_owned(),
             degraded: Some(vec!["directories: check base".to_owned()]),
@@ -275,7 +275,7 @@ mod tests {
         add_local_error_details(&mut checks, &status);
         let first = format!("{} directories: check base", message("cas1"));
         let detailed = CheckOutcome::failure("file-mistake", first, "");
-        assert_eq!(checks, [("files", detailed), ("files", bad("cas2"))]);
+        assert_eq!(checks, [("files", detailed), ("files", failure("cas2"))]);
     }
 
     #[test]

@@ -103,16 +103,16 @@ pub(super) async fn probe_public_url(
     token: &str,
 ) -> anyhow::Result<ProbeResults> {
     let verifier = RecordingVerifier::new(settings.ca_file.as_deref())?;
-    let address = "https://example.org/";
-    let long = format!(
-        "{address}{}",
-        "x".repeat(MAX_SERVICE_URL_BYTES - address.len())
+    let service_prefix = "https://example.org/";
+    let long_service_url = format!(
+        "{service_prefix}{}",
+        "x".repeat(MAX_SERVICE_URL_BYTES - service_prefix.len())
     );
     let id_header = settings.request_id_header.as_deref();
     let get = async |url: String| request(Method::GET, &url, id_header, &verifier).await;
     let (home, long_url, echo) = tokio::join!(
         get(format!("{url}/")),
-        get(format!("{url}/?service={long}")),
+        get(format!("{url}/?service={long_service_url}")),
         get(format!("{url}/doctor?token={token}")),
     );
     let echo = echo.and_then(|response| {

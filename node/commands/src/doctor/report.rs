@@ -125,12 +125,12 @@ mod tests {
     use super::*;
 
     fn sample_report(accepted: &[&str]) -> DoctorReport {
-        let bad = CheckOutcome::failure("no-link", "a has\nno link".to_owned(), "mend it");
+        let failure = CheckOutcome::failure("no-link", "a has\nno link".to_owned(), "mend it");
         DoctorReport {
             node: "cas1".to_owned(),
             checks: vec![
                 ("nodes", CheckOutcome::Passed),
-                ("links", bad),
+                ("links", failure),
                 ("clocks", CheckOutcome::Untested("one node".to_owned())),
             ],
             accepted_codes: accepted.iter().map(|code| (*code).to_owned()).collect(),

@@ -208,10 +208,10 @@ fn list_json_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let file_name = || path.display().to_string();
+    let folder_name = || path.display().to_string();
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(path).with_context(file_name)? {
-        let path = entry.with_context(file_name)?.path();
+    for entry in std::fs::read_dir(path).with_context(folder_name)? {
+        let path = entry.with_context(folder_name)?.path();
         if path
             .extension()
             .is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
@@ -219,11 +219,11 @@ fn list_json_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
             files.push(path);
         }
         if files.len() > MAX_FILES {
-            return Err(anyhow!("{} has more than {MAX_FILES} files", file_name()));
+            return Err(anyhow!("{} has more than {MAX_FILES} files", folder_name()));
         }
     }
     if files.is_empty() {
-        return Err(anyhow!("{} has no JSON file", file_name()));
+        return Err(anyhow!("{} has no JSON file", folder_name()));
     }
     files.sort();
     Ok(files)
@@ -268,8 +268,8 @@ fn collect_devices(value: Value, depth: usize, devices: &mut Vec<Value>) {
 /// Converts a Java date, given as text or as Unix seconds, to Unix milliseconds.
 fn parse_java_time(value: &Value) -> Option<u64> {
     if let Some(seconds) = value.as_f64() {
-        let since = Duration::try_from_secs_f64(seconds).ok()?;
-        return u64::try_from(since.as_millis()).ok();
+        let since_epoch = Duration::try_from_secs_f64(seconds).ok()?;
+        return u64::try_from(since_epoch.as_millis()).ok();
     }
     let text = trimmed_str(value);
     let zoned = text.parse::<Zoned>().map(|zoned| zoned.timestamp());

@@ -295,11 +295,11 @@ fn manage_bypass_code(name: &str, end: bool, node: &NodeArgs, json: bool) -> Com
         warn_remaining_sessions(result.sessions_left, name);
         return Ok(());
     }
-    let Some(pass) = bypass else {
+    let Some(bypass_code) = bypass else {
         return print(&format_pending_approval(pending));
     };
     print(&format_bypass_code(
-        &pass,
+        &bypass_code,
         "enters this bypass code after the password, as often as needed",
     ))
 }
@@ -387,8 +387,8 @@ mod tests {
         }
         // An older node omits `known`.
         assert_eq!(rendered(&unknown_user).lines().count(), 5);
-        let pass = render_with("needs_pass", json!(true));
-        assert!(pass.contains("castor factors reset jnae"), "{pass}");
+        let output = render_with("needs_pass", json!(true));
+        assert!(output.contains("castor factors reset jnae"), "{output}");
         let mut jane = json!({ "user": "jane", "known": true, "keys": [] });
         jane["apps"] = json!([{ "name": "Phone", "since": "2026-12-21T10:00:00Z" }]);
         assert_eq!(rendered(&jane).lines().count(), 5);

@@ -50,8 +50,8 @@ fn split_property(canonical: &str) -> Option<(RepositoryKind, usize, &str)> {
         let rest = rest.strip_prefix(kind.name())?;
         rest.starts_with(['[', '.']).then_some((kind, rest))
     })?;
-    let (number, field) = directories::split_index(rest)?;
-    Some((kind, number, field))
+    let (index, field) = directories::split_index(rest)?;
+    Some((kind, index, field))
 }
 
 /// The fields of one repository collected so far. `directory` is used only for LDAP.
@@ -78,7 +78,7 @@ impl RepositoryDraft {
     fn set_field(
         &mut self,
         kind: RepositoryKind,
-        number: usize,
+        index: usize,
         field: &str,
         property: &Property,
         value: &str,
@@ -105,11 +105,11 @@ impl RepositoryDraft {
                 FieldMapping::NotNeeded("attribute sources are queried in the order of the file")
             }
             (RepositoryKind::Ldap, _) => {
-                directories::map_field(field, value, &password_file(&source_name(kind, number)))
+                directories::map_field(field, value, &password_file(&source_name(kind, index)))
             }
             (RepositoryKind::Jdbc, "password") => FieldMapping::Manual(format!(
                 "write this password into {}",
-                password_file(&source_name(kind, number))
+                password_file(&source_name(kind, index))
             )),
             (RepositoryKind::Jdbc, _) => self.set_jdbc_field(field, property, value),
             (RepositoryKind::Json, "location") if value.starts_with("classpath:") => {
@@ -207,7 +207,7 @@ impl RepositoryDraft {
     fn into_table(
         self,
         kind: RepositoryKind,
-        number: usize,
+        index: usize,
         options: &RepositoryOptions,
     ) -> anyhow::Result<Table> {
         if self.is_inactive {
@@ -216,7 +216,7 @@ impl RepositoryDraft {
         let text = |value: &str| Value::String(value.to_owned());
         let mut table = Table::new();
         let mut set = |key: &str, value: Value| drop(table.insert(key.to_owned(), value));
-        let name = source_name(kind, number);
+        let name = source_name(kind, index);
         set("name", text(&name));
         match kind {
             RepositoryKind::Ldap => set("ldap", Value::Table(self.directory.table)),
@@ -227,7 +227,7 @@ impl RepositoryDraft {
             RepositoryKind::Jdbc => {
                 let field = |name: &str| self.fields.get(name).map(String::as_str);
                 let jdbc = JdbcUrl::parse(field("url").unwrap_or_default(), field("user"))?;
-                if jdbc.is_plain() {
+                if jdbc.is_unencrypted() {
                     set("tls", false.into());
                 }
                 set("url", Value::String(jdbc.url));
@@ -259,8 +259,8 @@ impl RepositoryDraft {
 }
 
 /// The prefix keeps the name distinct from those of imported directories.
-fn source_name(kind: RepositoryKind, number: usize) -> String {
-    format!("attributes-{}{number}", kind.name())
+fn source_name(kind: RepositoryKind, index: usize) -> String {
+    format!("attributes-{}{index}", kind.name())
 }
 
 /// Options that apply to all repositories.
@@ -329,9 +329,9 @@ impl RepositoryOptions {
 }
 
 /// Returns whether the JDBC repository with this index is MySQL or MariaDB.
-fn is_mysql(properties: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
+fn is_mysql(properties: &[Property], placeholders: &Placeholders<'_>, index: usize) -> bool {
     let url = properties.iter().find(|property| {
-        split_property(&property.canonical()) == Some((RepositoryKind::Jdbc, number, "url"))
+        split_property(&property.canonical()) == Some((RepositoryKind::Jdbc, index, "url"))
     });
     let url = url.and_then(|url| placeholders.resolve(&url.value).ok());
     url.is_some_and(|url| url.starts_with("jdbc:mysql:") || url.starts_with("jdbc:mariadb:"))
@@ -347,25 +347,25 @@ pub(super) fn import(
     let mut repositories: BTreeMap<(RepositoryKind, usize), RepositoryDraft> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
-        let Some((kind, number, field)) = split_property(&canonical) else {
+        let Some((kind, index, field)) = split_property(&canonical) else {
             continue;
         };
         let repository = repositories
-            .entry((kind, number))
+            .entry((kind, index))
             .or_insert_with(|| RepositoryDraft {
                 ignores_case: kind == RepositoryKind::Jdbc
-                    && is_mysql(properties, placeholders, number),
+                    && is_mysql(properties, placeholders, index),
                 ..RepositoryDraft::default()
             });
         let mapping = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => {
-                directories::map_encrypted(field, &password_file(&source_name(kind, number)))
+                directories::map_encrypted(field, &password_file(&source_name(kind, index)))
             }
             Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
             Ok(_) if options.disabled => FieldMapping::NotNeeded(
                 "merger is NONE, so the attributes of this repository are not used",
             ),
-            Ok(value) => repository.set_field(kind, number, field, property, value.trim()),
+            Ok(value) => repository.set_field(kind, index, field, property, value.trim()),
             Err(error) => FieldMapping::Manual(error.to_string()),
         };
         if let FieldMapping::Set(..) | FieldMapping::NeedsReview(..) = mapping {
@@ -381,16 +381,16 @@ pub(super) fn import(
     if options.disabled {
         return None;
     }
-    for ((kind, number), mut repository) in repositories {
+    for ((kind, index), mut repository) in repositories {
         let lines = repository.lines.clone();
         if kind == RepositoryKind::Ldap {
             let directory = &mut repository.directory;
-            directory.fill_defaults(None, &password_file(&source_name(kind, number)), outcomes);
+            directory.fill_defaults(None, &password_file(&source_name(kind, index)), outcomes);
             // Errors are reported below, when the whole source is validated.
             let _ = directory.drop_invalid_keys(&[], outcomes);
         }
         let result = repository
-            .into_table(kind, number, &options)
+            .into_table(kind, index, &options)
             .and_then(|table| {
                 tables.push(Value::Table(table));
                 let result =

@@ -101,13 +101,13 @@ pub(super) fn import(
             (JdbcHandlerKind::Query, "query"),
             (JdbcHandlerKind::Search, "search"),
         ];
-        let Some((kind, (number, field))) = kinds.into_iter().find_map(|(kind, prefix)| {
+        let Some((kind, (index, field))) = kinds.into_iter().find_map(|(kind, prefix)| {
             Some((kind, directories::split_index(rest.strip_prefix(prefix)?)?))
         }) else {
             continue;
         };
-        let group = groups.entry((kind, number)).or_default();
-        let file = password_file(&handler_name(kind, number));
+        let group = groups.entry((kind, index)).or_default();
+        let file = password_file(&handler_name(kind, index));
         let mapping = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => directories::map_encrypted(field, &file),
             Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
@@ -134,8 +134,8 @@ pub(super) fn import(
         directories::record_mapping(outcomes, property.line, SETTING, mapping);
     }
     let mut tables = Vec::new();
-    for ((kind, number), group) in groups {
-        match group.to_table(kind, number) {
+    for ((kind, index), group) in groups {
+        match group.to_table(kind, index) {
             Ok(table) => tables.push(table),
             Err(reason) => directories::mark_unsupported(
                 outcomes,
@@ -156,10 +156,10 @@ pub(super) fn import(
     (!tables.is_empty()).then_some(Value::Array(tables))
 }
 
-fn handler_name(kind: JdbcHandlerKind, number: usize) -> String {
+fn handler_name(kind: JdbcHandlerKind, index: usize) -> String {
     match kind {
-        JdbcHandlerKind::Query => format!("sql{number}"),
-        JdbcHandlerKind::Search => format!("sql-search{number}"),
+        JdbcHandlerKind::Query => format!("sql{index}"),
+        JdbcHandlerKind::Search => format!("sql-search{index}"),
     }
 }
 
@@ -197,7 +197,7 @@ impl JdbcProperties {
             .ok_or(DatabaseImportError::Missing(name))
     }
 
-    fn to_table(&self, kind: JdbcHandlerKind, number: usize) -> Result<Value, DatabaseImportError> {
+    fn to_table(&self, kind: JdbcHandlerKind, index: usize) -> Result<Value, DatabaseImportError> {
         // *Security*: without its encoder, a stored digest would work as the password.
         if let Some(name) = &self.unreadable {
             return Err(DatabaseImportError::Unreadable(name.clone()));
@@ -217,11 +217,11 @@ impl JdbcProperties {
             .collect();
         let format = self.hash_format()?;
         let texts = [
-            ("name", Some(handler_name(kind, number))),
+            ("name", Some(handler_name(kind, index))),
             ("url", Some(jdbc.url.clone())),
             (
                 "password_file",
-                Some(password_file(&handler_name(kind, number))),
+                Some(password_file(&handler_name(kind, index))),
             ),
             ("query", Some(query.sql)),
             ("user_column", Some(query.user_column)),
@@ -244,7 +244,7 @@ impl JdbcProperties {
         if format.is_some() || self.encoder() == "SSHA" {
             table.insert("allow_weak_hashes".to_owned(), true.into());
         }
-        if jdbc.is_plain() {
+        if jdbc.is_unencrypted() {
             table.insert("tls".to_owned(), false.into());
         }
         let table = Value::Table(table);

@@ -107,8 +107,8 @@ pub(super) fn split_ldap_property(canonical: &str) -> Option<(usize, &str)> {
 pub(super) fn split_index(rest: &str) -> Option<(usize, &str)> {
     match rest.strip_prefix('[') {
         Some(rest) => {
-            let (number, field) = rest.split_once("].")?;
-            Some((number.parse().ok()?, field))
+            let (index, field) = rest.split_once("].")?;
+            Some((index.parse().ok()?, field))
         }
         None => Some((0, rest.strip_prefix('.')?)),
     }
@@ -316,9 +316,9 @@ impl DirectoryDraft {
         login_attributes.sort_by_key(|name| {
             EMAIL_ATTRIBUTES
                 .iter()
-                .any(|entry| entry.eq_ignore_ascii_case(name))
+                .any(|attribute| attribute.eq_ignore_ascii_case(name))
         });
-        login_attributes.dedup_by(|entry, other| entry.eq_ignore_ascii_case(other));
+        login_attributes.dedup_by(|attribute, other| attribute.eq_ignore_ascii_case(other));
         let Some(first) = login_attributes.first() else {
             return;
         };
@@ -366,12 +366,16 @@ impl DirectoryDraft {
     /// Renames the directory to `name` if an earlier one has the same name.
     fn deduplicate_name(
         &mut self,
-        earlier: &[Value],
+        previous_tables: &[Value],
         name: &str,
         outcomes: &mut [PropertyOutcome],
     ) {
         let own_name = self.table.get("name");
-        if own_name.is_some() && earlier.iter().any(|other| other.get("name") == own_name) {
+        if own_name.is_some()
+            && previous_tables
+                .iter()
+                .any(|other| other.get("name") == own_name)
+        {
             self.table.insert("name".to_owned(), name.into());
             let reason = format!("name = {name:?}, because an earlier directory has this name");
             self.flag_for_review("name", &reason, outcomes);
@@ -385,11 +389,11 @@ impl DirectoryDraft {
     /// Fails, without removing anything, if the essential keys alone are invalid.
     pub(super) fn drop_invalid_keys(
         &mut self,
-        earlier: &[Value],
+        previous_tables: &[Value],
         outcomes: &mut [PropertyOutcome],
     ) -> anyhow::Result<()> {
         let find_error = |table: &Table| {
-            let tables: Vec<Value> = earlier
+            let tables: Vec<Value> = previous_tables
                 .iter()
                 .cloned()
                 .chain([table.clone().into()])
@@ -400,17 +404,17 @@ impl DirectoryDraft {
         if find_error(&self.table).is_none() {
             return Ok(());
         }
-        let is_needed = |key: &String| ESSENTIAL_KEYS.contains(&key.as_str());
-        let (needed, others): (Vec<_>, Vec<_>) = self
+        let is_essential = |key: &String| ESSENTIAL_KEYS.contains(&key.as_str());
+        let (essential, optional): (Vec<_>, Vec<_>) = self
             .table
             .clone()
             .into_iter()
-            .partition(|(key, _)| is_needed(key));
-        let mut kept = Table::from_iter(needed);
+            .partition(|(key, _)| is_essential(key));
+        let mut kept = Table::from_iter(essential);
         if let Some(reason) = find_error(&kept) {
             bail!(reason);
         }
-        for (key, value) in others {
+        for (key, value) in optional {
             let mut next = kept.clone();
             next.insert(key.clone(), value);
             if let ("bind_dn", Some(file)) = (&*key, self.table.get("bind_password_file")) {
@@ -441,7 +445,7 @@ pub(super) fn record_mapping(
     setting: &'static str,
     mapping: FieldMapping,
 ) {
-    let (verdict, note) = match mapping {
+    let (status, note) = match mapping {
         FieldMapping::Set(key, value) => {
             let note = format!("{key} = {value}");
             (ImportStatus::Mapped(vec![(setting, value)]), note)
@@ -453,7 +457,7 @@ pub(super) fn record_mapping(
         FieldMapping::Manual(reason) => (ImportStatus::NotSupported { security: true }, reason),
     };
     if let Some(row) = outcomes.iter_mut().find(|row| row.line == line) {
-        (row.status, row.note) = (verdict, note);
+        (row.status, row.note) = (status, note);
     }
 }
 
@@ -473,13 +477,13 @@ pub(super) fn import(
     outcomes: &mut [PropertyOutcome],
 ) -> (Option<Value>, Vec<String>) {
     let canonical = properties.iter().map(Property::canonical);
-    let numbers: BTreeSet<usize> = canonical
-        .filter_map(|name| split_ldap_property(&name).map(|(number, _)| number))
+    let indexes: BTreeSet<usize> = canonical
+        .filter_map(|name| split_ldap_property(&name).map(|(index, _)| index))
         .collect();
-    let has_several = numbers.len() > 1;
-    let name_of = |number: usize| {
+    let has_several = indexes.len() > 1;
+    let name_of = |index: usize| {
         if has_several {
-            format!("ldap{number}")
+            format!("ldap{index}")
         } else {
             "ldap".to_owned()
         }
@@ -487,7 +491,7 @@ pub(super) fn import(
     let mut directories: BTreeMap<usize, DirectoryDraft> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
-        let Some((number, field)) = split_ldap_property(&canonical) else {
+        let Some((index, field)) = split_ldap_property(&canonical) else {
             continue;
         };
         if field.starts_with(transformation::FIELD_PREFIX) {
@@ -495,19 +499,19 @@ pub(super) fn import(
         }
         let mapping = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => {
-                map_encrypted(field, &password_file(&name_of(number)))
+                map_encrypted(field, &password_file(&name_of(index)))
             }
             Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
-            Ok(_) if field == "dnformat" && uses_search(properties, placeholders, number) => {
+            Ok(_) if field == "dnformat" && uses_search(properties, placeholders, index) => {
                 FieldMapping::NotNeeded(
                     "Apereo CAS ignores it, because this type searches for users",
                 )
             }
-            Ok(value) => map_field(field, value.trim(), &password_file(&name_of(number))),
+            Ok(value) => map_field(field, value.trim(), &password_file(&name_of(index))),
             Err(error) => FieldMapping::Manual(error.to_string()),
         };
         if let FieldMapping::Set(key, value) = &mapping {
-            let directory = directories.entry(number).or_default();
+            let directory = directories.entry(index).or_default();
             directory.set(key, value.clone(), property.line);
         }
         record_mapping(outcomes, property.line, SETTING, mapping);
@@ -515,11 +519,11 @@ pub(super) fn import(
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
     // A directory that cannot look up users without their password must come last.
     let mut ordered: Vec<(usize, DirectoryDraft)> = directories.into_iter().collect();
-    ordered.sort_by_key(|(_, entry)| {
-        entry.text("bind_as").is_some() && entry.text("bind_dn").is_none()
+    ordered.sort_by_key(|(_, draft)| {
+        draft.text("bind_as").is_some() && draft.text("bind_dn").is_none()
     });
-    for (number, mut directory) in ordered {
-        let name = name_of(number);
+    for (index, mut directory) in ordered {
+        let name = name_of(index);
         let own_name = has_several.then_some(name.as_str());
         directory.fill_defaults(own_name, &password_file(&name), outcomes);
         directory.deduplicate_name(&complete, &name, outcomes);
@@ -542,10 +546,10 @@ pub(super) fn import(
 
 /// Returns whether Apereo CAS searches for users in this directory, rather than building their DN
 /// from the name.
-fn uses_search(properties: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
+fn uses_search(properties: &[Property], placeholders: &Placeholders<'_>, index: usize) -> bool {
     let value = |field: &str| {
         let is_field = |property: &&Property| {
-            split_ldap_property(&property.canonical()) == Some((number, field))
+            split_ldap_property(&property.canonical()) == Some((index, field))
         };
         let value = placeholders
             .resolve(&properties.iter().find(is_field)?.value)

@@ -80,8 +80,8 @@ pub(super) fn import(
     let mut groups: BTreeMap<usize, PropertyGroup> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
-        if let Some((number, field)) = canonical.strip_prefix(PREFIX).and_then(split_index) {
-            let group = groups.entry(number).or_default();
+        if let Some((index, field)) = canonical.strip_prefix(PREFIX).and_then(split_index) {
+            let group = groups.entry(index).or_default();
             group.add(field, property, placeholders);
         }
     }

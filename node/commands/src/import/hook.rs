@@ -58,9 +58,9 @@ pub(super) fn import(
     for property in properties {
         let canonical = property.canonical();
         for (kind, prefix) in kinds {
-            if let Some((number, field)) = canonical.strip_prefix(prefix).and_then(split_index) {
+            if let Some((index, field)) = canonical.strip_prefix(prefix).and_then(split_index) {
                 groups
-                    .entry((kind, number))
+                    .entry((kind, index))
                     .or_default()
                     .add(field, property, placeholders);
             }

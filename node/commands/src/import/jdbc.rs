@@ -119,7 +119,7 @@ impl JdbcUrl {
         if parsed.has_multiple_hosts {
             warnings.push("Castor takes one host, and uses the first: for failover, name a proxy or a virtual address");
         }
-        if parsed.is_plain() {
+        if parsed.is_unencrypted() {
             warnings.push("tls = false, as the JDBC URL says: the connection to the database is not encrypted");
         } else if parsed.disables_tls {
             warnings.push("the JDBC URL turns TLS off, but Castor requires it for a database on another host: \
@@ -146,7 +146,7 @@ impl JdbcUrl {
 
     /// Returns whether to write `tls = false`. A node accepts that only for a database on the same
     /// host.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_unencrypted(&self) -> bool {
         let after_user = self.url.rsplit('@').next().unwrap_or_default();
         let authority = after_user.split(['/', '?']).next().unwrap_or_default();
         let host = match authority.strip_prefix('[') {

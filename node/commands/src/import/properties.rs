@@ -86,9 +86,9 @@ pub(super) fn deduplicate(properties: Vec<Property>) -> (Vec<Property>, Vec<Over
             .get(&property.canonical())
             .and_then(|index| effective.get_mut(*index))
         {
-            Some(earlier) => {
+            Some(existing) => {
                 let by_line = property.line;
-                let property = std::mem::replace(earlier, property);
+                let property = std::mem::replace(existing, property);
                 overridden.push(OverriddenProperty { property, by_line });
             }
             None => {
@@ -112,8 +112,8 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
             None if natural.is_empty() || natural.starts_with(['#', '!']) => continue,
             None => (index + 1, String::new()),
         };
-        let slashes = natural.bytes().rev().take_while(|b| *b == b'\\').count();
-        if slashes % 2 == 1 {
+        let backslashes = natural.bytes().rev().take_while(|b| *b == b'\\').count();
+        if backslashes % 2 == 1 {
             logical.push_str(natural.strip_suffix('\\').unwrap_or(natural));
             pending = Some((number, logical));
         } else {
@@ -191,8 +191,8 @@ fn unescape(text: &str) -> String {
         let escape = chars.next();
         if escape == Some('u') {
             let hex: String = chars.as_str().chars().take(4).collect();
-            let digits = hex.len() == 4 && hex.bytes().all(|b| b.is_ascii_hexdigit());
-            if let (true, Ok(unit)) = (digits, u16::from_str_radix(&hex, 16)) {
+            let is_hex = hex.len() == 4 && hex.bytes().all(|b| b.is_ascii_hexdigit());
+            if let (true, Ok(unit)) = (is_hex, u16::from_str_radix(&hex, 16)) {
                 // Buffer the unit, because it may be half of a surrogate pair.
                 units.push(unit);
                 chars = chars.as_str().get(4..).unwrap_or_default().chars();

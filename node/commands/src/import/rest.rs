@@ -73,12 +73,12 @@ pub(super) fn import(
     let mut groups: BTreeMap<usize, PropertyGroup> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
-        if let Some((number, field)) = canonical
+        if let Some((index, field)) = canonical
             .strip_prefix("cas.authn.rest")
             .and_then(split_index)
         {
             groups
-                .entry(number)
+                .entry(index)
                 .or_default()
                 .add(field, property, placeholders);
         }

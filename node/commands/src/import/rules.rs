@@ -668,7 +668,7 @@ pub(super) fn find_rule(name: &str) -> Option<(usize, &'static ImportRule)> {
         // An exact name takes precedence over a wildcard with the same prefix.
         let specificity =
             pattern.trim_end_matches(".*").len() * 2 + usize::from(!pattern.ends_with(".*"));
-        if is_match && best.is_none_or(|(w, ..)| specificity > w) {
+        if is_match && best.is_none_or(|(best_specificity, ..)| specificity > best_specificity) {
             best = Some((specificity, index, rule));
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn import(
         let named = properties.iter().zip(&canonical);
         named.filter_map(|(entry, name)| Some((entry, directories::split_ldap_property(name)?)))
     };
-    let numbers: BTreeSet<usize> = fields().map(|(_, (number, _))| number).collect();
+    let directory_indexes: BTreeSet<usize> = fields().map(|(_, (index, _))| index).collect();
     let mut stripped: Vec<(usize, Vec<String>)> = Vec::new();
     for (property, (_, field)) in fields() {
         let Some(field) = field.strip_prefix(FIELD_PREFIX) else {
@@ -65,8 +65,8 @@ pub(super) fn import(
         record_mapping(outcomes, property.line, directories::SETTING, mapping);
     }
     let (_, first) = stripped.first()?;
-    let all_agree =
-        stripped.len() == numbers.len() && stripped.iter().all(|(_, entry)| entry == first);
+    let all_agree = stripped.len() == directory_indexes.len()
+        && stripped.iter().all(|(_, entry)| entry == first);
     let value = Value::Array(first.iter().map(|domain| domain.as_str().into()).collect());
     for (line, domains) in &stripped {
         let mapping = if all_agree {

@@ -308,10 +308,11 @@ fn trim_trailing_slash(path: &str) -> &str {
 
 /// Maps a URL such as `https://sso.example.org/cas` to the public URL and the path prefix.
 pub(super) fn server_prefix(value: &str) -> MappingResult {
-    let host = Url::parse(value).map_or(value, |url| url.without_scheme());
+    let without_scheme = Url::parse(value).map_or(value, |url| url.without_scheme());
     let path = trim_trailing_slash(
-        host.find('/')
-            .and_then(|index| host.get(index..))
+        without_scheme
+            .find('/')
+            .and_then(|index| without_scheme.get(index..))
             .unwrap_or_default(),
     );
     let url = value.trim_end_matches('/');

@@ -82,8 +82,8 @@ pub(super) fn add(args: &AddClientArgs) -> CommandResult {
         None => addresses.cloned().collect(),
     };
     for uri in &uris {
-        let checked = connect::check_redirect_uri(uri);
-        checked.map_err(|error| {
+        let result = connect::check_redirect_uri(uri);
+        result.map_err(|error| {
             let hint = preset.map(|preset| format!(". Give a URL such as {}", preset.example_url));
             CommandError::Usage(format!(
                 "{}: {error}{}",
@@ -189,13 +189,13 @@ fn fetch_endpoints(client: &AdminClient) -> Result<OidcEndpoints, CommandError> 
     if !provider.signs {
         print_stderr("before users can log in, run: castor oidc keys init");
     }
-    let addresses = provider.addresses.ok_or_else(|| {
+    let endpoints = provider.addresses.ok_or_else(|| {
         anyhow!(
             "clients need the public URL of Castor. First run: castor settings set \
              http.public_url URL"
         )
     })?;
-    Ok(addresses)
+    Ok(endpoints)
 }
 
 /// What `--json` prints.

@@ -29,7 +29,7 @@ pub(super) struct AddSpArgs {
     name: Option<String>,
     /// Comma-separated attributes to release to the SP. Without this option, a new SP receives
     /// none.
-    #[arg(long, value_delimiter = ',', value_parser = attribute)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_attribute_name)]
     attributes: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,
@@ -116,7 +116,7 @@ pub(super) fn change_verb(response: &DocumentsChanged, is_new: bool) -> &'static
     }
 }
 
-pub(super) fn attribute(name: &str) -> anyhow::Result<String> {
+pub(super) fn parse_attribute_name(name: &str) -> anyhow::Result<String> {
     match name.trim() {
         "" => bail!("an attribute has no name: write them as in mail,displayName"),
         name => Ok(name.to_owned()),

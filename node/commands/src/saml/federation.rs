@@ -10,7 +10,7 @@ use castor_saml::keys::Certificate;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::add::{attribute, change_verb, warn_if_idp_incomplete};
+use super::add::{change_verb, parse_attribute_name, warn_if_idp_incomplete};
 use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::documents::{self, FetchedVersion, SERVICES};
 use crate::table::sanitize;
@@ -68,7 +68,7 @@ pub(super) struct AddFederationArgs {
     #[arg(long, value_name = "REGISTRARS", value_delimiter = ',')]
     requested_from: Vec<String>,
     /// Comma-separated attributes that are never released.
-    #[arg(long, value_name = "ATTRIBUTES", value_delimiter = ',', value_parser = attribute)]
+    #[arg(long, value_name = "ATTRIBUTES", value_delimiter = ',', value_parser = parse_attribute_name)]
     withheld: Vec<String>,
     /// File with the salt for user identifiers, such as Shibboleth's `idp.persistentId.salt`.
     /// Defaults to the salt of another federation, or else a new salt.
@@ -76,7 +76,7 @@ pub(super) struct AddFederationArgs {
     salt_file: Option<PathBuf>,
     /// Source attribute for user identifiers. Its value must never change or be reassigned to
     /// another user. Defaults to the user name.
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = attribute)]
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = parse_attribute_name)]
     id_attribute: Option<String>,
     /// Encoding of persistent IDs. Defaults to BASE32. With `--salt-file`, specify the encoding
     /// that the old IdP used.
@@ -97,7 +97,7 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandRe
     let stored = find_federations(&documents::fetch_all(&client, SERVICES)?);
     let existing = stored
         .iter()
-        .find(|(_, entry, _)| entry["metadataLocation"] == location);
+        .find(|(_, definition, _)| definition["metadataLocation"] == location);
     let (key, mut document, base_version) = existing.cloned().unwrap_or_else(|| {
         let id = Clock::system().wall_ms().as_millis();
         (
@@ -114,7 +114,7 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandRe
     let mut providers = existing
         .into_iter()
         .chain(&stored)
-        .map(|(_, entry, _)| &entry[USERNAME_FIELD]);
+        .map(|(_, definition, _)| &definition[USERNAME_FIELD]);
     let previous = providers.find(|provider| provider[GENERATOR_FIELD]["salt"].is_string());
     document[USERNAME_FIELD] = build_username_provider(previous, args)?;
     if previous.is_some_and(|previous| *previous != document[USERNAME_FIELD])
@@ -191,10 +191,10 @@ fn read_signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
 /// Returns the id, content and version of each stored definition that uses the federation release
 /// policy.
 fn find_federations(stored: &[FetchedVersion]) -> Vec<(String, Value, String)> {
-    let federations = stored.iter().filter_map(|entry| {
-        let mut document = to_json_with_secrets(&source::parse(entry.content.as_deref()?).ok()?);
+    let federations = stored.iter().filter_map(|version| {
+        let mut document = to_json_with_secrets(&source::parse(version.content.as_deref()?).ok()?);
         federation_policy_mut(document.get_mut(POLICY_FIELD)?)?;
-        Some((entry.key.clone(), document, entry.version.clone()))
+        Some((version.key.clone(), document, version.version.clone()))
     });
     federations.collect()
 }
@@ -320,7 +320,7 @@ fn warn_if_scopes_unset(client: &AdminClient) {
         return;
     };
     let mut settings = settings.iter();
-    if !settings.any(|entry| entry.key == "saml.scopes" && entry.content.is_some()) {
+    if !settings.any(|setting| setting.key == "saml.scopes" && setting.content.is_some()) {
         print_stderr(
             "identifiers and affiliations need your domain as their scope. Unless it is set in \
              the nodes' files, run: castor settings set saml.scopes DOMAIN",

@@ -155,21 +155,21 @@ fn read_export(path: &Path) -> anyhow::Result<String> {
     })
 }
 
-fn to_record(entry: &ShibpidRow) -> ImportedNameId {
+fn to_record(row: &ShibpidRow) -> ImportedNameId {
     ImportedNameId {
-        entity_id: entry.sp.clone(),
-        user: entry.user.clone(),
-        name: Some(entry.persistent_id.clone()),
+        entity_id: row.sp.clone(),
+        user: row.user.clone(),
+        name: Some(row.persistent_id.clone()),
         ..ImportedNameId::default()
     }
 }
 
 /// Aborts on a row whose owner, age or status is unclear. Skipping it could reactivate an older ID.
-fn check_required_columns(entry: &ShibpidRow, line: usize) -> anyhow::Result<()> {
-    if entry.local_id.is_empty() || !is_sortable_date(&entry.created) {
+fn check_required_columns(row: &ShibpidRow, line: usize) -> anyhow::Result<()> {
+    if row.local_id.is_empty() || !is_sortable_date(&row.created) {
         bail!("line {line} needs a localId, and a creationDate such as 2026-01-31 10:00:00");
     }
-    if entry.is_deactivation_unclear {
+    if row.is_deactivation_unclear {
         bail!(
             "line {line}: the deactivationDate must be empty, NULL, or the date when the id was deactivated"
         );
@@ -194,28 +194,28 @@ impl PersistentIdImport {
     fn parse(text: &str, issuer: Option<&str>, action: NameIdAction) -> anyhow::Result<Self> {
         let mut import = Self::default();
         let mut rows = Vec::new();
-        for (line, entry) in parse_rows(text)? {
-            let mut entry = match entry {
-                Ok(entry) => entry,
+        for (line, row) in parse_rows(text)? {
+            let mut row = match row {
+                Ok(row) => row,
                 Err(reason) => {
                     import.rejected.push(format!("line {line}: {reason}"));
                     continue;
                 }
             };
-            let row_issuer = entry.issuer.as_deref();
+            let row_issuer = row.issuer.as_deref();
             if row_issuer.is_some() && issuer.is_some() && row_issuer != issuer {
                 continue;
             }
-            check_required_columns(&entry, line)?;
-            if is_mangled(&entry.persistent_id) {
+            check_required_columns(&row, line)?;
+            if is_mangled(&row.persistent_id) {
                 let reason = "a spreadsheet or an editor has changed the persistentId: use the file as it was exported";
                 import.rejected.push(format!("line {line}: {reason}"));
-                entry.persistent_id.clear();
-            } else if let Err(reason) = to_record(&entry).validate() {
+                row.persistent_id.clear();
+            } else if let Err(reason) = to_record(&row).validate() {
                 import.rejected.push(format!("line {line}: {reason}"));
             }
-            import.issuers.extend(entry.issuer.clone());
-            rows.push(entry);
+            import.issuers.extend(row.issuer.clone());
+            rows.push(row);
         }
         if import.issuers.len() > 1 && issuer.is_none() {
             let issuers: Vec<&str> = import.issuers.iter().map(String::as_str).collect();
@@ -238,23 +238,23 @@ impl PersistentIdImport {
             NameIdAction::Remove => OwnerConflicts::default(),
         };
         import.rejected.extend(conflicts.reasons);
-        rows.sort_by(|item, other| item.created.cmp(&other.created));
-        for entry in rows {
-            if !conflicts.users.contains(&UserKey::new(&entry.user)) {
-                import.add_row(&entry);
+        rows.sort_by(|a, b| a.created.cmp(&b.created));
+        for row in rows {
+            if !conflicts.users.contains(&UserKey::new(&row.user)) {
+                import.add_row(&row);
             }
         }
         Ok(import)
     }
 
     /// Rows must be added from oldest to newest.
-    fn add_row(&mut self, entry: &ShibpidRow) {
-        let mut record = to_record(entry);
+    fn add_row(&mut self, row: &ShibpidRow) {
+        let mut record = to_record(row);
         if record.validate().is_err() {
             return;
         }
-        self.peer_provided += usize::from(entry.is_peer_provided);
-        if entry.is_deactivated {
+        self.peer_provided += usize::from(row.is_peer_provided);
+        if row.is_deactivated {
             self.deactivated += 1;
             record.revoked.extend(record.name.take());
         }
@@ -300,7 +300,7 @@ impl PersistentIdImport {
             print_stderr(&format!("{ids} not issued again"));
         }
         let mut records = self.ids_by_document.values().flat_map(BTreeMap::values);
-        if action == NameIdAction::Remove && records.any(|item| item.name.is_none()) {
+        if action == NameIdAction::Remove && records.any(|record| record.name.is_none()) {
             print_stderr(
                 "the random ids that Castor issued in place of deactivated ones are deleted: \
                  after another import, users get different ones",
@@ -332,9 +332,9 @@ mod tests {
 
     /// Returns each SP, user and active ID.
     fn ids(import: &PersistentIdImport) -> BTreeSet<(&str, &str, Option<&str>)> {
-        let names = import.batches().flatten().map(|item| {
-            let name = item.name.as_deref();
-            (item.entity_id.as_str(), item.user.as_str(), name)
+        let names = import.batches().flatten().map(|record| {
+            let name = record.name.as_deref();
+            (record.entity_id.as_str(), record.user.as_str(), name)
         });
         names.collect()
     }
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn ids_with_ambiguous_owner_are_skipped() {
-        let head = ROWS.lines().next().unwrap();
+        let header = ROWS.lines().next().unwrap();
         let joe = "idp,wiki,J,joe,9,,2020-01-01,";
         for (rows, expected) in [
             // The user name was reassigned, even if its new owner has used only other SPs or has no
@@ -390,7 +390,7 @@ mod tests {
                 "jane and jim have the same persistentId at wiki: remove",
             ),
         ] {
-            let table = format!("{head}\n{rows}\n{joe}\n");
+            let table = format!("{header}\n{rows}\n{joe}\n");
             let import = parse(&table);
             let others = BTreeSet::from([("wiki", "joe", Some("J"))]);
             assert_eq!(ids(&import), others, "{rows}");
@@ -403,10 +403,11 @@ mod tests {
             let removed = PersistentIdImport::parse(&table, None, NameIdAction::Remove).unwrap();
             assert!(ids(&removed).len() > 1 && removed.rejected.is_empty());
         }
-        let ended = "idp,wiki,A,jane,1,,2015-01-01,2020-01-01\nidp,wiki,B,jane,2,,2021-01-01,";
-        let import = parse(&format!("{head}\n{ended}\n"));
-        let present = BTreeSet::from([("wiki", "jane", Some("B"))]);
-        assert_eq!((ids(&import), import.rejected.len()), (present, 0));
+        let deactivated_rows =
+            "idp,wiki,A,jane,1,,2015-01-01,2020-01-01\nidp,wiki,B,jane,2,,2021-01-01,";
+        let import = parse(&format!("{header}\n{deactivated_rows}\n"));
+        let active = BTreeSet::from([("wiki", "jane", Some("B"))]);
+        assert_eq!((ids(&import), import.rejected.len()), (active, 0));
     }
 
     #[test]
@@ -448,8 +449,10 @@ mod tests {
         let requests: Vec<Vec<&ImportedNameId>> = import.batches().collect();
         assert_eq!(requests.iter().map(Vec::len).sum::<usize>(), 12_000);
         let documents = requests.iter().flat_map(|names| {
-            let documents: BTreeSet<String> =
-                names.iter().map(|item| shard_id(&item.user).key).collect();
+            let documents: BTreeSet<String> = names
+                .iter()
+                .map(|record| shard_id(&record.user).key)
+                .collect();
             documents
         });
         assert_eq!(documents.count(), 256);

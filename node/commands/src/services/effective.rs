@@ -48,8 +48,8 @@ pub(super) fn load_services(
         }
     };
     let ids: HashSet<String> = stored.iter().map(|document| document.key.clone()).collect();
-    let copies_dir = config.node.state_folder.join(BACKUP_FOLDER);
-    let loaded = load_with_backup(folder, &copies_dir, stored);
+    let backup_dir = config.node.state_folder.join(BACKUP_FOLDER);
+    let loaded = load_with_backup(folder, &backup_dir, stored);
     let (loaded, missing) = loaded.map_err(CommandError::usage)?;
     match missing {
         Ok(missing) => {
@@ -60,7 +60,7 @@ pub(super) fn load_services(
         Err(error) => print_stderr(&format!(
             "definitions whose files are missing may still be in effect: {} cannot be read: \
              {error}; run this as the user that runs the node",
-            copies_dir.display()
+            backup_dir.display()
         )),
     }
     let is_shadowed = |id: &&i64| ids.contains(&id.to_string());
@@ -146,7 +146,8 @@ pub(super) fn fetch_saml_identity(
         "user": user.id,
         "attributes": user.attributes,
     });
-    let response = client.send_json_with_timeout("/admin/v1/saml/trial", &request, NODE_TIMEOUT)?;
+    let response =
+        client.post_json_quietly_with_timeout("/admin/v1/saml/trial", &request, NODE_TIMEOUT)?;
     parse_response(&response)
 }
 

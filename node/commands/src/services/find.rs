@@ -87,14 +87,14 @@ pub(crate) fn find_by_url(
     user: Option<DryRunUser>,
 ) -> Result<DryRunResult, CommandError> {
     let snapshot = load_registry(config)?;
-    let (matchable, plain) = (url.matchable(), url.normalized());
-    let address = DryRunUrl {
+    let (matchable, normalized) = (url.matchable(), url.normalized());
+    let target = DryRunUrl {
         url: &matchable,
-        normalized: plain.as_deref(),
+        normalized: normalized.as_deref(),
     };
     let now = Clock::system().wall_ms();
-    let names = claim_mapping(&config.oidc);
-    Ok(dry_run::for_url(&snapshot, address, &names, user, now))
+    let claims = claim_mapping(&config.oidc);
+    Ok(dry_run::for_url(&snapshot, target, &claims, user, now))
 }
 
 /// Finds the definition for a SAML 2 SP, and evaluates it for `user`.
@@ -126,7 +126,7 @@ pub(crate) fn find_by_entity_id(
     let mut result = dry_run::for_sp(&snapshot, entity_id, identity, user, clock.wall_ms());
     let service = result.definition.as_ref().ok();
     result.metadata_error = service
-        .and_then(|item| castor_metadata::check_metadata(item, entity_id, clock.timestamp()));
+        .and_then(|service| castor_metadata::check_metadata(service, entity_id, clock.timestamp()));
     Ok(result)
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn render_text(result: &DryRunResult) -> String {
         }
     }
     if let Some(released) = result.user.as_ref().and_then(|user| user.released.as_ref()) {
-        let name_id = result.user.as_ref().and_then(|item| item.name_id.as_ref());
+        let name_id = result.user.as_ref().and_then(|user| user.name_id.as_ref());
         match name_id {
             None => {
                 let _ = writeln!(out, "released user name: {}", sanitize(&released.user));
@@ -223,10 +223,10 @@ pub(crate) fn render_text(result: &DryRunResult) -> String {
             let _ = writeln!(out, "{}", sanitize(&decision.to_string()));
         }
     }
-    if let Some(warning) = result.user.as_ref().and_then(|item| item.warning.as_ref()) {
+    if let Some(warning) = result.user.as_ref().and_then(|user| user.warning.as_ref()) {
         let _ = writeln!(out, "warning: {}", sanitize(warning));
     }
-    if let Some(requirement) = result.user.as_ref().and_then(|item| item.mfa.as_ref()) {
+    if let Some(requirement) = result.user.as_ref().and_then(|user| user.mfa.as_ref()) {
         let _ = writeln!(out, "second factor: {requirement}");
     }
     out

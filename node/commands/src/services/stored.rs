@@ -97,7 +97,9 @@ pub(super) struct ImportServicesArgs {
 pub(super) fn list(node: &NodeArgs, json: bool) -> CommandResult {
     let stored = documents::fetch_all(&AdminClient::new(node)?, SERVICES)?;
     if json {
-        let texts = stored.iter().filter_map(|item| item.content.as_deref());
+        let texts = stored
+            .iter()
+            .filter_map(|definition| definition.content.as_deref());
         let definitions: Vec<Value> = texts
             .filter_map(|text| serde_json::from_str(text).ok())
             .collect();
@@ -105,13 +107,13 @@ pub(super) fn list(node: &NodeArgs, json: bool) -> CommandResult {
     }
     let mut outlines: Vec<DefinitionOutline> = stored
         .iter()
-        .filter_map(|item| parse_outline(item))
+        .filter_map(|definition| parse_outline(definition))
         .collect();
-    outlines.sort_by_cached_key(|item| {
+    outlines.sort_by_cached_key(|definition| {
         (
-            item.order,
-            item.name.clone().unwrap_or_default().to_lowercase(),
-            item.id,
+            definition.order,
+            definition.name.clone().unwrap_or_default().to_lowercase(),
+            definition.id,
         )
     });
     let mut rows = vec![header_row(&["ID", "NAME", "ORDER", "PATTERN"])];
@@ -281,15 +283,15 @@ fn apply(client: &AdminClient, json: bool, planned: &[DocumentDiff]) -> CommandR
 }
 
 fn to_api_changes(planned: &[DocumentDiff]) -> Vec<DocumentChangeRequest> {
-    let changes = planned.iter().map(|item| {
+    let changes = planned.iter().map(|diff| {
         // An equivalent definition keeps its stored formatting.
-        let text = if item.is_unchanged() {
-            &item.before
+        let text = if diff.is_unchanged() {
+            &diff.before
         } else {
-            &item.after
+            &diff.after
         };
         DocumentChangeRequest {
-            key: item.key.clone(),
+            key: diff.key.clone(),
             content: text.clone(),
             expected_version: None,
         }
@@ -400,9 +402,9 @@ fn print_preview(planned: &[DocumentDiff], json: bool) -> CommandResult {
     if !json {
         return print(&preview::render_table(planned));
     }
-    let definitions = planned.iter().map(|item| {
-        let mut entry = item.to_json();
-        entry["id"] = item.key.parse::<i64>().unwrap_or_default().into();
+    let definitions = planned.iter().map(|diff| {
+        let mut entry = diff.to_json();
+        entry["id"] = diff.key.parse::<i64>().unwrap_or_default().into();
         entry
     });
     print_json(&json!({ "definitions": definitions.collect::<Vec<_>>() }))
@@ -416,8 +418,9 @@ pub(super) fn export(args: &ExportServicesArgs) -> CommandResult {
         .mode(0o700)
         .create(&args.folder)?;
     let mut names = Vec::new();
-    for item in &stored {
-        let (Some(text), Some(outline)) = (item.content.as_deref(), parse_outline(item)) else {
+    for version in &stored {
+        let (Some(text), Some(outline)) = (version.content.as_deref(), parse_outline(version))
+        else {
             continue;
         };
         // Follow the file naming of Apereo CAS, replacing characters that could form a path.

@@ -53,8 +53,8 @@ mod tests {
             "{ # Why\n\"id\": 7 }",
         ] {
             let printed = add_marker(text, "0.1.0.cas1");
-            let again = add_marker(&printed, "0.2.0.cas1");
-            for (printed, version) in [(printed, "0.1.0.cas1"), (again, "0.2.0.cas1")] {
+            let reprinted = add_marker(&printed, "0.2.0.cas1");
+            for (printed, version) in [(printed, "0.1.0.cas1"), (reprinted, "0.2.0.cas1")] {
                 assert_eq!(
                     strip_marker(&printed),
                     (text.to_owned(), Some(version.to_owned()))

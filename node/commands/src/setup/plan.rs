@@ -122,7 +122,7 @@ impl PlanParser {
         let public_url = self.take_required("public_url", PublicUrl::EXPECTED, |text| {
             PublicUrl::from_toml(&text.into(), Path::new("")).ok()
         });
-        let application = self.take_required(
+        let service_url = self.take_required(
             "application",
             "a URL such as \"https://app.example.org/\"",
             parse_service_url,
@@ -161,7 +161,7 @@ impl PlanParser {
         Some(SetupPlan {
             name: name?,
             public_url: public_url?,
-            service_url: application?,
+            service_url: service_url?,
             user: user?,
             monitoring,
             accept_mfa_without_quorum,

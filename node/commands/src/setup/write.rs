@@ -332,7 +332,7 @@ impl SetupWriter<'_> {
         }
         let generated = password.is_none().then(|| random_password(self.rng));
         let password = match &generated {
-            Some(created) => Zeroizing::new(created.clone()),
+            Some(text) => Zeroizing::new(text.clone()),
             None => password.unwrap_or_default(),
         };
         let hash = password::hash(&password, password::DEFAULT_COST, self.rng)?;
@@ -578,9 +578,9 @@ fn nginx_params(plan: &SetupPlan) -> NginxTemplateParams {
 /// Returns the file name and text of a definition that matches `service_url` and everything below
 /// it. It is evaluated last.
 fn initial_definition(service_url: &str) -> (String, String) {
-    let address = service_url.trim_end_matches('/');
-    let host = Url::parse(address).map_or(address, |url| url.without_scheme());
-    let name: String = host
+    let base_url = service_url.trim_end_matches('/');
+    let display_name = Url::parse(base_url).map_or(base_url, |url| url.without_scheme());
+    let name: String = display_name
         .chars()
         .map(|c| {
             if c.is_ascii_alphanumeric() || c == '.' {
@@ -590,14 +590,14 @@ fn initial_definition(service_url: &str) -> (String, String) {
             }
         })
         .collect();
-    let digest = blake3::hash(address.as_bytes());
+    let digest = blake3::hash(base_url.as_bytes());
     let [a, b, c, d, ..] = *digest.as_bytes();
     // Deriving the id from the URL makes it repeatable and unlikely to collide.
     let id = u32::from_be_bytes([a, b, c, d]);
     let definition = json!({
         "@class": "org.apereo.cas.services.CasRegisteredService",
-        "serviceId": format!("^{}(/.*)?$", regex::escape(address)),
-        "name": host,
+        "serviceId": format!("^{}(/.*)?$", regex::escape(base_url)),
+        "name": display_name,
         "id": id,
         "evaluationOrder": FALLBACK_ORDER,
     });

@@ -195,8 +195,8 @@ fn read_files_option(dir: Option<&Path>) -> Result<Option<BTreeMap<String, Strin
 }
 
 impl From<secrets::SecretFileError> for CommandError {
-    fn from(file: secrets::SecretFileError) -> Self {
-        Self::Usage(file.to_string())
+    fn from(error: secrets::SecretFileError) -> Self {
+        Self::Usage(error.to_string())
     }
 }
 

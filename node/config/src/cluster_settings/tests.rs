@@ -33,7 +33,11 @@ fn origin<'a>(
     key: &str,
 ) -> &'a SettingOrigin {
     *resolved = live.resolved();
-    &resolved.iter().find(|item| item.key == key).unwrap().origin
+    &resolved
+        .iter()
+        .find(|setting| setting.key == key)
+        .unwrap()
+        .origin
 }
 
 #[test]

@@ -114,7 +114,7 @@ pub struct UpstreamConfig {
     /// Where the IdP's name appears in the callback URL. The default matches Apereo CAS.
     pub return_by: Option<CallbackUrlStyle>,
     /// The allowed clock skew.
-    #[serde(default = "clock_skew")]
+    #[serde(default = "default_clock_skew")]
     pub clock_skew: String,
     oidc: Option<OidcUpstreamConfig>,
     github: Option<GitHubUpstreamConfig>,
@@ -156,7 +156,7 @@ pub enum CallbackUrlStyle {
     Query,
 }
 
-fn clock_skew() -> String {
+fn default_clock_skew() -> String {
     "60s".to_owned()
 }
 

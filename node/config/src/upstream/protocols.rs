@@ -56,7 +56,7 @@ pub struct OidcUpstreamConfig {
     /// The file with the client secret.
     pub client_secret_file: PathBuf,
     /// The scopes to request, separated by spaces.
-    #[serde(default = "oidc_scope")]
+    #[serde(default = "default_oidc_scope")]
     pub scope: String,
     /// Additional authorization request parameters, such as `domain_hint`.
     #[serde(default)]
@@ -124,7 +124,7 @@ pub struct CasUpstreamConfig {
     /// The base URL, without `/login`.
     pub url: String,
     /// The version of the protocol: 2 or 3.
-    #[serde(default = "cas_version")]
+    #[serde(default = "default_cas_version")]
     pub version: u8,
 }
 
@@ -139,11 +139,11 @@ pub struct HeaderUpstreamConfig {
     pub secret_file: PathBuf,
 }
 
-fn oidc_scope() -> String {
+fn default_oidc_scope() -> String {
     "openid profile email".to_owned()
 }
 
-fn cas_version() -> u8 {
+fn default_cas_version() -> u8 {
     3
 }
 

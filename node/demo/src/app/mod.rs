@@ -220,16 +220,16 @@ impl<V: Clone> DemoApp<V> {
     }
 }
 
-fn cas_router(application: DemoApp<CasSession>) -> Router {
+fn cas_router(app: DemoApp<CasSession>) -> Router {
     let mut router = Router::new()
         .route("/", get(home).post(logout_request))
         .route("/again", get(login_again))
         .route("/signout", get(logout));
-    if application.identity.has_mfa_page {
+    if app.identity.has_mfa_page {
         let handler = get(mfa_page).post(logout_request);
         router = router.route(&format!("/{MFA_PAGE}"), handler);
     }
-    router.with_state(Arc::new(application))
+    router.with_state(Arc::new(app))
 }
 
 /// Serves the style sheet and the icon.

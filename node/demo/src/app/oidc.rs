@@ -257,7 +257,7 @@ impl OidcApp {
         ) -> Result<ClaimsSet, relying_party::TokenValidationError>,
     ) -> Result<ClaimsSet, AppLoginError> {
         let keys: Value = self.request_json(&provider.jwks_uri, None, None).await?;
-        let expected = TokenValidator {
+        let validator = TokenValidator {
             issuer: &provider.issuer,
             tenants: &[],
             client_id: CLIENT_ID,
@@ -265,7 +265,7 @@ impl OidcApp {
             now: self.now(),
             skew: MAX_CLOCK_SKEW,
         };
-        check(&expected).map_err(invalid_message)
+        check(&validator).map_err(invalid_message)
     }
 
     /// Verifies the tokens and fetches the userinfo. After a refresh there is no nonce.
@@ -276,16 +276,16 @@ impl OidcApp {
         nonce: Option<&str>,
     ) -> Result<OidcSession, AppLoginError> {
         let check =
-            |expected: &TokenValidator<'_>| expected.verify_id_token(&tokens.id_token, nonce);
+            |validator: &TokenValidator<'_>| validator.verify_id_token(&tokens.id_token, nonce);
         let claims = self.verify_token(provider, check).await?;
-        let text = |name| claims.string(name).map_err(invalid_message);
-        if text("at_hash")?.is_some_and(|hash| hash != at_hash(&tokens.access_token)) {
+        let claim = |name| claims.string(name).map_err(invalid_message);
+        if claim("at_hash")?.is_some_and(|hash| hash != at_hash(&tokens.access_token)) {
             return Err(invalid_message("the two tokens do not belong together"));
         }
-        let subject = text("sub")?.ok_or_else(|| invalid_message("the token has no subject"))?;
-        let access = Some(tokens.access_token.as_str());
+        let subject = claim("sub")?.ok_or_else(|| invalid_message("the token has no subject"))?;
+        let access_token = Some(tokens.access_token.as_str());
         let userinfo: Map<String, Value> = self
-            .request_json(&provider.userinfo_endpoint, access, None)
+            .request_json(&provider.userinfo_endpoint, access_token, None)
             .await?;
         if userinfo.get("sub").and_then(Value::as_str) != Some(subject) {
             return Err(invalid_message("userinfo is for another user"));
@@ -298,7 +298,7 @@ impl OidcApp {
             since: self.now().strftime("%H:%M:%S UTC").to_string(),
             refreshed: 0,
             subject: subject.to_owned(),
-            sid: text("sid")?.map(str::to_owned),
+            sid: claim("sid")?.map(str::to_owned),
             tokens,
         })
     }
@@ -324,7 +324,7 @@ impl OidcApp {
     /// Ends the sessions that a logout token identifies.
     async fn process_logout_token(&self, token: &str) -> Result<(), AppLoginError> {
         let provider = self.discover().await?;
-        let check = |expected: &TokenValidator<'_>| expected.verify_logout_token(token);
+        let check = |validator: &TokenValidator<'_>| validator.verify_logout_token(token);
         let claims = self.verify_token(&provider, check).await?;
         let (sid, subject) = (claims.string("sid"), claims.string("sub"));
         let (sid, subject) = (

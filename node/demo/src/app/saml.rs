@@ -172,10 +172,10 @@ impl SamlApp {
         endpoint: &str,
         kind: SamlMessageKind,
         text: &str,
-        state: Option<&str>,
+        relay_state: Option<&str>,
     ) -> Result<Response, AppLoginError> {
         let credential = &self.app.setup.credential;
-        let url = binding::redirect::build_url(endpoint, kind, text, state, Some(credential));
+        let url = binding::redirect::build_url(endpoint, kind, text, relay_state, Some(credential));
         url.map(|url| redirect(&url)).map_err(invalid_message)
     }
 
@@ -302,12 +302,12 @@ impl SamlApp {
             status: SamlStatus::SUCCESS,
             signed: false,
         };
-        let state = received.relay_state.as_deref();
+        let relay_state = received.relay_state.as_deref();
         self.redirect_with_message(
             endpoint,
             SamlMessageKind::Response,
             response.write().text(),
-            state,
+            relay_state,
         )
     }
 

@@ -38,19 +38,19 @@ impl Signer {
         match self {
             Self::Es256(pair) => {
                 let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-                let start = [0xa5, 0x01, 0x02, 0x03, 0x26, 0x20, 0x01, 0x21];
-                [&start, &*cbor_bytes(x), &[0x22], &*cbor_bytes(y)].concat()
+                let prefix = [0xa5, 0x01, 0x02, 0x03, 0x26, 0x20, 0x01, 0x21];
+                [&prefix, &*cbor_bytes(x), &[0x22], &*cbor_bytes(y)].concat()
             }
             Self::EdDsa(pair) => {
-                let start = [0xa4, 0x01, 0x01, 0x03, 0x27, 0x20, 0x06, 0x21];
-                [&start, &*cbor_bytes(pair.public_key().as_ref())].concat()
+                let prefix = [0xa4, 0x01, 0x01, 0x03, 0x27, 0x20, 0x06, 0x21];
+                [&prefix, &*cbor_bytes(pair.public_key().as_ref())].concat()
             }
             Self::Rs256(pair) => {
                 let public = pair.public_key();
                 let n = public.modulus().big_endian_without_leading_zero();
                 let e = public.exponent().big_endian_without_leading_zero();
-                let start = [0xa4, 0x01, 0x03, 0x03, 0x39, 0x01, 0x00, 0x20];
-                [&start, &*cbor_bytes(n), &[0x21], &*cbor_bytes(e)].concat()
+                let prefix = [0xa4, 0x01, 0x03, 0x03, 0x39, 0x01, 0x00, 0x20];
+                [&prefix, &*cbor_bytes(n), &[0x21], &*cbor_bytes(e)].concat()
             }
         }
     }

@@ -331,17 +331,17 @@ fn oversized_response_is_rejected() {
 
 proptest! {
     #[test]
-    fn arbitrary_response_never_panics(text: String, places: Vec<(prop::sample::Index, u8)>, end: Vec<u8>) {
+    fn arbitrary_response_never_panics(text: String, mutations: Vec<(prop::sample::Index, u8)>, suffix: Vec<u8>) {
         let _ = party().register(&text, CredentialUse::SecondFactor, CHALLENGE);
         let _ = WebauthnAssertion::parse(&text);
         let key = SoftAuthenticator::new(Signer::es256());
         let options = party().creation_options(&user(&[]), CredentialUse::SecondFactor, CHALLENGE);
         for member in ["attestationObject", "clientDataJSON"] {
             let response = tamper(&key.create(&options), member, |bytes| {
-                for (place, byte) in places.iter().take(3) {
-                    *place.get_mut(bytes) = *byte;
+                for (index, byte) in mutations.iter().take(3) {
+                    *index.get_mut(bytes) = *byte;
                 }
-                bytes.extend(&end);
+                bytes.extend(&suffix);
             });
             let _ = party().register(&response, CredentialUse::SecondFactor, CHALLENGE);
         }

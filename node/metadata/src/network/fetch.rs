@@ -39,8 +39,8 @@ impl MetadataFetcher {
     ) -> Result<FetchOutcome, FetchError> {
         let (feed, url, started) = (&job.feed, &*job.url, clock::timer_now());
         let cached = self.complete_entry(job, now).await;
-        let conditions = cached.as_ref().map(|entry| entry.validators.clone());
-        let response = download(&self.outbound, feed, url, &conditions.unwrap_or_default()).await?;
+        let validators = cached.as_ref().map(|entry| entry.validators.clone());
+        let response = download(&self.outbound, feed, url, &validators.unwrap_or_default()).await?;
         let now = add_elapsed(now, started.elapsed());
         let previous = self.cached_entry(feed, url);
         let (status, is_new) = (response.status, previous.is_none());

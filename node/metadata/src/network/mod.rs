@@ -61,7 +61,7 @@ impl MetadataResolver {
     /// slow link. A concurrent call fetches the remaining URLs.
     #[boxed]
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
-        let Some(fetcher) = &self.0.network else {
+        let Some(fetcher) = &self.0.fetcher else {
             return;
         };
         let nodes = fetcher.peers.reachable_peers().await;
@@ -255,7 +255,7 @@ impl MetadataResolver {
         entity_id: &str,
         now: Timestamp,
     ) -> Option<watch::Receiver<()>> {
-        let (fetcher, url) = (self.0.network.as_ref()?, feed.url_for(entity_id)?);
+        let (fetcher, url) = (self.0.fetcher.as_ref()?, feed.url_for(entity_id)?);
         let refresh_interval = Duration::from_secs(settings.metadata.refresh_secs.into());
         let cached = fetcher.cached_entry(&feed, &url);
         let usable = cached
@@ -307,7 +307,7 @@ impl MetadataResolver {
 
     /// Fetches one URL, and records the result in the metrics, the log and the attempts.
     async fn run_fetch(&self, job: &FetchJob, now: Timestamp) {
-        let Some(fetcher) = &self.0.network else {
+        let Some(fetcher) = &self.0.fetcher else {
             return;
         };
         let started = clock::timer_now();

@@ -226,7 +226,7 @@ pub fn parse_request<'a>(
     };
     let optional = |name| parse_one(name).ok().and_then(|params| params.get(name));
     let mode = optional("response_mode").and_then(|mode| parse_response_mode(mode).ok());
-    let sender = ClientCallback {
+    let callback = ClientCallback {
         client_id: parse_one("client_id")?.required("client_id")?.to_owned(),
         redirect_uri: parse_one("redirect_uri")?
             .required("redirect_uri")?
@@ -234,7 +234,7 @@ pub fn parse_request<'a>(
         state: optional("state").map(str::to_owned),
         mode: mode.unwrap_or_default(),
     };
-    Ok((sender, AuthorizationRequest::parse(&pairs)))
+    Ok((callback, AuthorizationRequest::parse(&pairs)))
 }
 
 fn parse_response_mode(mode: &str) -> Result<ResponseMode, ParameterError> {

@@ -174,8 +174,12 @@ fn to_json_value(claim: &str, values: &[String]) -> Option<Value> {
             .ok()
             .map(Value::from),
         "updated_at" => {
-            let date = || first.parse::<Timestamp>().map(Timestamp::as_second);
-            first.parse().or_else(|_| date()).ok().map(Value::from)
+            let parse_date = || first.parse::<Timestamp>().map(Timestamp::as_second);
+            first
+                .parse()
+                .or_else(|_| parse_date())
+                .ok()
+                .map(Value::from)
         }
         _ if ARRAY_CLAIMS.contains(&normalized.as_str()) => Some(values.into()),
         _ if is_standard || values.len() == 1 => Some(first.as_str().into()),

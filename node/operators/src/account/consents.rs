@@ -22,7 +22,7 @@ impl SignedInRequest {
         let Some(consents) = &sso.consents else {
             return Vec::new();
         };
-        let identity = gate::identify(&self.site.sso, &self.session.tgt.principal).await;
+        let identity = gate::resolve_account_id(&self.site.sso, &self.session.tgt.principal).await;
         let granted = consents.list_for_user(self.user_name(), &identity);
         let row = |consent: &ServiceConsent| {
             let context = self.context();
@@ -62,8 +62,9 @@ pub(super) async fn revoke(request: SignedInRequest) -> Response {
     let Some(consents) = &sso.consents else {
         return request.flash_error("", "account_not_saved", &[]);
     };
-    let identity = gate::identify(&request.site.sso, &request.session.tgt.principal).await;
-    let revocation = consents.revoke(user, &identity, service_id, sso.replica.date_now());
+    let identity =
+        gate::resolve_account_id(&request.site.sso, &request.session.tgt.principal).await;
+    let revocation = consents.revoke(user, &identity, service_id, sso.replica.wall_now());
     if let Err(error) = revocation.await {
         return request.save_failed(&error);
     }

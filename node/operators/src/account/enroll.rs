@@ -114,8 +114,8 @@ impl SignedInRequest {
         } else {
             format!("{}_unnamed", factor.names().slug)
         };
-        let theme = self.site.sso.web.renderer();
-        let catalog = theme
+        let renderer = self.site.sso.web.renderer();
+        let catalog = renderer
             .account_messages
             .negotiate(&self.context().languages());
         sanitize_name(self.form_field("name"), messages::text(catalog, &key))
@@ -207,12 +207,12 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
             return request.render_enrollment(factor, &record, &seed, Some(&rejection));
         }
     };
-    let identity = request.site.sso.authn.account_id(request.user_name()).await;
+    let account_id = request.site.sso.authn.account_id(request.user_name()).await;
     let add = |record: &mut MfaRecord| {
         if !record.is_protected() {
-            record.owner = identity.id().unwrap_or_default().to_owned();
+            record.owner = account_id.id().unwrap_or_default().to_owned();
         }
-        if seed.is_passkey && !passkeys::bind_owner(record, &identity) {
+        if seed.is_passkey && !passkeys::bind_owner(record, &account_id) {
             return Err(AddAuthenticatorError::OwnerMismatch);
         }
         record.set_enrollment_session(&request.session.key());
@@ -262,7 +262,7 @@ impl SignedInRequest {
         has_codes: bool,
     ) -> Response {
         let (names, context) = (factor.names(), self.context());
-        let (slug, audit_label, mail) = if is_passkey {
+        let (slug, audit_label, event) = if is_passkey {
             ("passkey", "a passkey", MfaEvent::PasskeyEnabled)
         } else {
             (names.slug, names.audit_name, MfaEvent::Added(factor))
@@ -272,7 +272,7 @@ impl SignedInRequest {
             Some(self.user_name().as_str()),
             format!("{audit_label}: {name}"),
         );
-        self.notify_user(mail, self.form_field("sealed"));
+        self.notify_user(event, self.form_field("sealed"));
         bind_mfa_owner(context.sso, factors, &self.session.tgt.principal);
         let message_key = match (has_codes, is_passkey) {
             (true, _) => format!("account_{slug}_added"),

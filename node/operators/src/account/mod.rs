@@ -202,11 +202,11 @@ impl Site for AccountSite {
             .as_ref()
             .map(|factors| factors.load_record(&tgt.principal.name));
         let session_key = change.session.key();
-        let is_open = record.is_some_and(|record| {
+        let is_mfa_optional = record.is_some_and(|record| {
             record.is_ok_and(|stored| stored.is_editable_without_mfa(&session_key))
         });
         if request.auth_age_ms(tgt) <= max_age
-            && (is_open || tgt.principal.login.has_verified_factor())
+            && (is_mfa_optional || tgt.principal.login.has_verified_factor())
         {
             Ok(None)
         } else {
@@ -242,10 +242,16 @@ impl SignedInRequest {
     }
 
     /// Notifies the user by mail. `event_id` must be the same if a form is submitted twice.
-    fn notify_user(&self, notification: MfaEvent, event: &str) {
+    fn notify_user(&self, notification: MfaEvent, event_id: &str) {
         let user = &self.session.tgt.principal;
         let context = self.context();
-        notify_user(&context, &user.name, &user.attributes, notification, event);
+        notify_user(
+            &context,
+            &user.name,
+            &user.attributes,
+            notification,
+            event_id,
+        );
     }
 
     /// Logs that a change could not be stored, and builds the response.

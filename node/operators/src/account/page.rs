@@ -43,15 +43,15 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         Ok(found) => found,
         Err(error) => return request.admin_error_page(&error),
     };
-    let tickets = &request.site.sso.replica;
-    let ring = tickets.keyring();
+    let replica = &request.site.sso.replica;
+    let ring = replica.keyring();
     let sessions = found.sessions.iter().map(|session| {
         context! {
             handle => ticket_handle(&ring, &session.entry.key),
             address => session.tgt.client_address.as_str(),
             provider => provider_title(&request, &session.tgt.principal),
-            began => tickets.date(session.tgt.authenticated_at).as_millis(),
-            used => tickets.date(session.entry.last_used).as_millis(),
+            began => replica.to_wall_time(session.tgt.authenticated_at).as_millis(),
+            used => replica.to_wall_time(session.entry.last_used).as_millis(),
             is_own => session.entry.key == request.session.key(),
             offline => OfflineAccess::from_fields(&session.body.fields).map(|grant| request.service_name(&grant.client_id)),
         }
@@ -119,7 +119,7 @@ fn factor_section(
 }
 
 fn record_context(request: &SignedInRequest, record: &MfaRecord) -> Value {
-    let now = request.site.sso.replica.date_now();
+    let now = request.site.sso.replica.wall_now();
     let current = trusted_browser(&request.context(), record);
     let current = current.map(|browser| browser.digest.clone());
     let row = |browser: &TrustedBrowser| {

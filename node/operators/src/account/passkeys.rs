@@ -47,11 +47,11 @@ impl SignedInRequest {
 
 /// Binds an unowned record to the account. Returns false if the account id is unknown or the record
 /// has another owner.
-pub(super) fn bind_owner(record: &mut MfaRecord, identity: &AccountId) -> bool {
+pub(super) fn bind_owner(record: &mut MfaRecord, account_id: &AccountId) -> bool {
     if record.owner.is_empty() {
-        record.owner = identity.id().unwrap_or_default().to_owned();
+        record.owner = account_id.id().unwrap_or_default().to_owned();
     }
-    identity.matches(&record.owner)
+    account_id.matches(&record.owner)
 }
 
 /// `POST /account/alone`: enables or disables passwordless login for a key.
@@ -76,9 +76,9 @@ pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
             "{prefix}{LOGIN}?service={service}&renew=true&choose=password"
         ));
     }
-    let identity = context.sso.authn.account_id(request.user_name()).await;
+    let account_id = context.sso.authn.account_id(request.user_name()).await;
     let update = |record: &mut MfaRecord| {
-        if enable && !bind_owner(record, &identity) {
+        if enable && !bind_owner(record, &account_id) {
             return Err("account_passkey_owner");
         }
         let key = record.key_mut(id).ok_or("account_gone")?;

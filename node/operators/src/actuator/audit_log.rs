@@ -63,7 +63,7 @@ pub(super) async fn search(
 }
 
 async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) -> Response {
-    let mut filter = match AuditLogFilter::parse(query, actuator.handle.wall_now()) {
+    let mut filter = match AuditLogFilter::parse(query, actuator.replication.wall_now()) {
         Ok(filter) => filter,
         Err(error) => return bad_request(error.to_string()),
     };

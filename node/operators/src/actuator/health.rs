@@ -85,16 +85,16 @@ async fn components(actuator: &Actuator) -> Value {
 }
 
 fn session_health(actuator: &Actuator) -> Value {
-    let gauges = actuator.handle.store().gauges();
+    let gauges = actuator.replication.store().gauges();
     let count = |kind| u64::try_from(gauges.tickets(kind)).unwrap_or(0);
-    let (sessions, proxies) = (count(TicketKind::Tgt), count(TicketKind::Pgt));
+    let (sessions, pgts) = (count(TicketKind::Tgt), count(TicketKind::Pgt));
     let limit = actuator.sso.config.load().tickets.max_sessions as u128;
-    let is_near_limit = u128::from(sessions.max(proxies)) * 100 >= limit * WARN_PERCENT;
+    let is_near_limit = u128::from(sessions.max(pgts)) * 100 >= limit * WARN_PERCENT;
     json!({
         "status": if is_near_limit { WARN } else { UP },
         "details": {
             "sessionCount": sessions,
-            "proxyGrantingTicketCount": proxies,
+            "proxyGrantingTicketCount": pgts,
             "maximum": u64::try_from(limit).unwrap_or(u64::MAX),
         },
     })

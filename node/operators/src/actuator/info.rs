@@ -13,7 +13,7 @@ pub(super) async fn info(State(actuator): State<Actuator>) -> Json<Value> {
         "build": { "name": "castor", "version": VERSION },
         "git": { "commit": { "id": revision() } },
         "node": {
-            "name": actuator.handle.node().as_str(),
+            "name": actuator.replication.node().as_str(),
             "wire": castor_proto::version::CURRENT.number(),
         },
     }))

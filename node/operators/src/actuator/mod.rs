@@ -70,7 +70,7 @@ pub struct ActuatorParts {
     /// Service definitions, account sources, and attribute release.
     pub sso: Arc<Sso>,
     /// The handle of the ticket replica.
-    pub handle: ReplicationHandle,
+    pub replication: ReplicationHandle,
     /// The readiness of this node.
     pub health: Health,
     /// The metrics registry.

@@ -202,7 +202,7 @@ fn render_preview(
 ) -> Value {
     let headers = HeaderMap::new();
     let access_request = AccessRequest {
-        now: actuator.handle.wall_now(),
+        now: actuator.replication.wall_now(),
         address: None,
         headers: &headers,
     };

@@ -158,7 +158,7 @@ async fn list_matching(
         .sessions
         .find(&filter, SessionSelection::LastUsed)
         .await?;
-    let ring = actuator.handle.keyring();
+    let ring = actuator.replication.keyring();
     let sessions: Vec<&StoredSession> = found.sessions.iter().skip(range.from).collect();
     let users: BTreeSet<&str> = sessions
         .iter()
@@ -166,7 +166,7 @@ async fn list_matching(
         .collect();
     let rows: Vec<Value> = sessions
         .iter()
-        .map(|session| session_to_json(session, &ring, &actuator.handle))
+        .map(|session| session_to_json(session, &ring, &actuator.replication))
         .collect();
     Ok(json!({
         "activeSsoSessions": rows,
@@ -180,8 +180,12 @@ async fn list_matching(
     }))
 }
 
-fn session_to_json(session: &StoredSession, ring: &KeyRing, handle: &ReplicationHandle) -> Value {
-    let format_time = |ms| format!("{:.3}", clock::timestamp(handle.to_wall_time(ms)));
+fn session_to_json(
+    session: &StoredSession,
+    ring: &KeyRing,
+    replication: &ReplicationHandle,
+) -> Value {
+    let format_time = |ms| format!("{:.3}", clock::timestamp(replication.to_wall_time(ms)));
     let StoredSession { entry, body, tgt } = session;
     let attributes: Map<String, Value> = tgt
         .principal
@@ -204,7 +208,7 @@ fn session_to_json(session: &StoredSession, ring: &KeyRing, handle: &Replication
         .collect();
     json!({
         "authenticated_principal": tgt.principal.name,
-        "authentication_date": handle.to_wall_time(tgt.authenticated_at),
+        "authentication_date": replication.to_wall_time(tgt.authenticated_at),
         "authentication_date_formatted": format_time(tgt.authenticated_at),
         "creation_date_formatted": format_time(body.created),
         "last_used_date_formatted": format_time(entry.last_used),

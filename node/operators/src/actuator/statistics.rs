@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use super::Actuator;
 
 pub(super) async fn statistics(State(actuator): State<Actuator>) -> Json<Value> {
-    let store = actuator.handle.store();
+    let store = actuator.replication.store();
     let gauges = store.gauges();
     let live = gauges.tickets(TicketKind::Tgt) + gauges.tickets(TicketKind::Pgt);
     let stored = i64::try_from(store.len()).unwrap_or(i64::MAX);
-    let status = actuator.handle.status().await.ok();
+    let status = actuator.replication.status().await.ok();
     Json(json!({
         "upTime": actuator.uptime_secs(),
         "totalMemory": machine::resident_memory().map(format_size),

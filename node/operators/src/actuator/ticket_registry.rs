@@ -89,12 +89,12 @@ async fn find_tickets(
     actuator.admin.audit_action(actor, action, criteria);
     let admin = &actuator.admin;
     if let Some(ticket_handle) = requested {
-        let lookup = move |handle: &ReplicationHandle| {
-            let entry = handle
+        let lookup = move |replication: &ReplicationHandle| {
+            let entry = replication
                 .store()
-                .entry(&find_by_handle(handle, &ticket_handle)?)?;
+                .entry(&find_by_handle(replication, &ticket_handle)?)?;
             let entry = Some(entry).filter(|entry| entry.kind == kind)?;
-            ticket_to_json(handle, &handle.keyring(), &entry, prefix)
+            ticket_to_json(replication, &replication.keyring(), &entry, prefix)
         };
         return Ok(admin
             .scanner
@@ -103,11 +103,11 @@ async fn find_tickets(
             .into_iter()
             .collect());
     }
-    let scan = move |handle: &ReplicationHandle| {
-        let ring = handle.keyring();
+    let scan = move |replication: &ReplicationHandle| {
+        let ring = replication.keyring();
         let mut tickets = Vec::new();
-        handle.store().visit(kind, &mut |entry| {
-            tickets.extend(ticket_to_json(handle, &ring, &entry, prefix));
+        replication.store().visit(kind, &mut |entry| {
+            tickets.extend(ticket_to_json(replication, &ring, &entry, prefix));
             tickets.len() < count
         });
         tickets
@@ -137,20 +137,20 @@ fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, TicketQueryErro
 
 /// Returns `None` if this node knows that the ticket is no longer valid.
 fn ticket_to_json(
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
     ring: &KeyRing,
     entry: &Entry,
     prefix: &str,
 ) -> Option<Value> {
     let body = TicketBody::decode(entry.body.as_ref()?).ok()?;
-    let now = handle.now();
+    let now = replication.now();
     let is_idle = body.idle_ms > 0 && now.millis_since(entry.last_used) > body.idle_ms;
-    let is_destroyed = |key| handle.store().is_destroyed(key);
+    let is_destroyed = |key| replication.store().is_destroyed(key);
     let has_ended = entry.destroyed.is_some() || body.hard_expiry <= now || is_idle;
     if has_ended || body.ancestors.iter().any(is_destroyed) {
         return None;
     }
-    let format_time = |ms| format!("{:.3}", clock::timestamp(handle.to_wall_time(ms)));
+    let format_time = |ms| format!("{:.3}", clock::timestamp(replication.to_wall_time(ms)));
     let (principal, callback) = match &body.payload {
         Payload::Tgt(tgt) => (&tgt.principal.id, None),
         Payload::Pgt(pgt) => (&pgt.principal.id, Some(&pgt.callback)),

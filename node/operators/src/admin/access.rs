@@ -161,8 +161,8 @@ fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
 /// Looks up `uid` in `/etc/passwd` only. A directory lookup could block, and the uid already
 /// identifies the user.
 fn local_user_name(uid: u32) -> Option<String> {
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    users.lines().find_map(|line| {
+    let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    passwd.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
         (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())

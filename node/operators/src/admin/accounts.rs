@@ -44,7 +44,7 @@ impl AccountLookup {
     pub(super) fn new(parts: &AdminParts, sessions: SessionManager) -> Self {
         Self {
             sources: Vec::new().into(),
-            handle: parts.handle.clone(),
+            handle: parts.replication.clone(),
             config: parts.config.clone(),
             throttle: parts.throttle.clone(),
             sessions,

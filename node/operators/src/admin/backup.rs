@@ -52,7 +52,7 @@ pub(super) async fn create(
         Ok(documents) => documents,
         Err(response) => return *response,
     };
-    let ring = admin.handle.keyring();
+    let ring = admin.replication.keyring();
     // Like a key file, a backup omits the old keys.
     let is_old = |id| ring.get(id).is_none_or(|key| key.role() == KeyRole::Old);
     if let Err(error) = documents.rewrap_data_keys(&ring, is_old).await {
@@ -71,7 +71,7 @@ pub(super) async fn create(
     );
     Json(Backup {
         cluster: admin.config.load().cluster.name.clone(),
-        created_at_ms: admin.handle.wall_now().as_millis(),
+        created_at_ms: admin.replication.wall_now().as_millis(),
         versions,
         ring: ring.format().as_str().to_owned(),
     })

@@ -52,7 +52,7 @@ pub async fn run_capacity_updates(admin: Admin) {
 pub(crate) async fn evaluate_capacity(admin: &Admin) -> Result<CapacityAdvice, AdminError> {
     let cluster = collect_usage(admin).await?;
     let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await?;
-    if let Some(recorder) = &admin.recorder {
+    if let Some(recorder) = &admin.peak_recorder {
         recorder.update_metrics(&advice);
     }
     Ok(advice)
@@ -63,14 +63,20 @@ async fn collect_usage(admin: &Admin) -> Result<ClusterUsage, AdminError> {
     if let Some(queries) = &admin.peer_queries {
         older_nodes = queries.peers_lacking(QUERY_TOPIC).await;
     }
-    let (mut histories, _) =
-        query_peers::<LoadHistory>(&admin.handle, admin.peer_queries.as_ref(), QUERY_TOPIC, &())
-            .await?;
-    if let Some(recorder) = &admin.recorder {
+    let (mut histories, _) = query_peers::<LoadHistory>(
+        &admin.replication,
+        admin.peer_queries.as_ref(),
+        QUERY_TOPIC,
+        &(),
+    )
+    .await?;
+    if let Some(recorder) = &admin.peak_recorder {
         histories.push(recorder.history().await);
     }
-    let node = |(name, zone): (NodeName, Option<ZoneName>)| {
-        let index = histories.iter().position(|item| item.node == name.as_str());
+    let to_usage = |(name, zone): (NodeName, Option<ZoneName>)| {
+        let index = histories
+            .iter()
+            .position(|entry| entry.node == name.as_str());
         let reason = if older_nodes.contains(&name) {
             HistoryStatus::OlderRelease
         } else {
@@ -85,20 +91,20 @@ async fn collect_usage(admin: &Admin) -> Result<ClusterUsage, AdminError> {
         }
     };
     let status = admin
-        .handle
+        .replication
         .status()
         .await
         .map_err(AdminError::Replication)?;
     let peers = status.peers.into_iter().map(|peer| (peer.node, peer.zone));
     let mut members: Vec<_> = peers.chain([(status.me.node, status.zone)]).collect();
-    members.sort_by(|item, other| {
-        node_sort_key(item.0.as_str()).cmp(&node_sort_key(other.0.as_str()))
+    members.sort_by(|entry, other| {
+        node_sort_key(entry.0.as_str()).cmp(&node_sort_key(other.0.as_str()))
     });
-    members.dedup_by(|item, other| item.0 == other.0);
+    members.dedup_by(|entry, other| entry.0 == other.0);
     let config = admin.config.load();
     Ok(ClusterUsage {
-        now_ms: admin.handle.wall_now().as_millis(),
-        nodes: members.into_iter().map(node).collect(),
+        now_ms: admin.replication.wall_now().as_millis(),
+        nodes: members.into_iter().map(to_usage).collect(),
         max_sessions: config.tickets.max_sessions,
         max_ticket_bytes: status.max_bytes,
         voters: admin.list_voters(),

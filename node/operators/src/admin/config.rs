@@ -10,7 +10,7 @@ use castor_config::reference::EffectiveSetting;
 /// `GET /admin/v1/config`: every setting with its value and origin. Secrets are masked.
 pub(super) async fn show(State(admin): State<Admin>) -> Json<RunningConfig<EffectiveSetting>> {
     Json(RunningConfig {
-        node: admin.handle.node().to_string(),
+        node: admin.replication.node().to_string(),
         settings: EffectiveSetting::list(&admin.config.resolved()),
         rejected: admin.config.rejected_settings(),
     })

@@ -62,14 +62,14 @@ pub(crate) async fn apply_changes(
     changes: Vec<DocumentChange>,
 ) -> Result<SavedChanges, DocumentChangeError> {
     let (changes, providers) = reject_duplicate_sps(services, documents, changes).await?;
-    let pending = &services.reservations;
+    let reservations = &services.reservations;
     let changed: HashSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
-    pending.release_changed(&changed, &providers);
-    pending
+    reservations.release_changed(&changed, &providers);
+    reservations
         .reserve(&providers)
         .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
     let saved = documents.commit(changes, &actor.name).await;
-    let mut saved = saved.inspect_err(|_| pending.release(&providers))?;
+    let mut saved = saved.inspect_err(|_| reservations.release(&providers))?;
     for version in &saved.versions {
         let DocumentId { kind, key } = version.id();
         let action = match (kind.as_str(), version.content()) {
@@ -131,7 +131,7 @@ fn find_duplicate_sps(
     let changes = changes.iter().filter(|change| change.id.kind == SERVICE);
     let providers = changes
         .clone()
-        .filter_map(|item| parse(&item.id, item.content.as_deref()));
+        .filter_map(|definition| parse(&definition.id, definition.content.as_deref()));
     let providers: Vec<ServiceIdentity> = providers.collect();
     if providers.is_empty() {
         return (Vec::new(), providers);
@@ -144,16 +144,18 @@ fn find_duplicate_sps(
         .collect();
     let may_be_duplicate = |text: &str| {
         providers.len() > MAX_PREFILTERED_CHANGES
-            || providers.iter().any(|item| item.may_appear_in(text))
+            || providers
+                .iter()
+                .any(|definition| definition.may_appear_in(text))
     };
     let stored = stored
         .iter()
-        .filter(|item| item.content().is_some_and(may_be_duplicate))
-        .filter_map(|item| parse(item.id(), item.content()));
+        .filter(|definition| definition.content().is_some_and(may_be_duplicate))
+        .filter_map(|definition| parse(definition.id(), definition.content()));
     let snapshot = services.snapshot();
     let files = snapshot
         .iter()
-        .filter(|item| snapshot.source_file(item.id).is_some());
+        .filter(|definition| snapshot.source_file(definition.id).is_some());
     let files = files.filter_map(|service| ServiceIdentity::from_service(service));
     let existing: Vec<ServiceIdentity> = stored.chain(files).collect();
     let changed = changes.map(|change| change.id.key.clone()).collect();

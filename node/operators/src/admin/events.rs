@@ -63,13 +63,17 @@ fn local_events(audit: &Audit) -> NodeEvents {
 
 /// Counts the recent events of all nodes.
 pub(crate) async fn count_events(admin: &Admin) -> Result<AuditEventCounts, AdminError> {
-    let (mut nodes, unresponsive) =
-        query_peers::<NodeEvents>(&admin.handle, admin.peer_queries.as_ref(), QUERY_TOPIC, &())
-            .await?;
+    let (mut nodes, unresponsive) = query_peers::<NodeEvents>(
+        &admin.replication,
+        admin.peer_queries.as_ref(),
+        QUERY_TOPIC,
+        &(),
+    )
+    .await?;
     nodes.push(local_events(&admin.audit));
     Ok(AuditEventCounts {
         unresponsive,
-        ..aggregate(&nodes, admin.handle.wall_now())
+        ..aggregate(&nodes, admin.replication.wall_now())
     })
 }
 
@@ -82,14 +86,14 @@ fn aggregate(nodes: &[NodeEvents], now: WallMs) -> AuditEventCounts {
     let from = from.unwrap_or(now).min(now);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut histogram = [0; HISTOGRAM_BUCKETS];
-    let length = now.millis_since(from).max(1);
+    let span_ms = now.millis_since(from).max(1);
     let events = nodes.iter().flat_map(|recent| &recent.events);
     for (time, action) in events.filter(|(time, _)| *time >= from) {
         *counts.entry(action).or_default() += 1;
         let bucket = time
             .millis_since(from)
             .saturating_mul(HISTOGRAM_BUCKETS as u64)
-            / length;
+            / span_ms;
         let bucket = usize::try_from(bucket)
             .unwrap_or(HISTOGRAM_BUCKETS)
             .min(HISTOGRAM_BUCKETS - 1);

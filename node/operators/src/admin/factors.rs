@@ -199,7 +199,7 @@ async fn perform_reset(
     let expected_version = expected_version.await?;
     let expected_version = expected_version.as_deref();
     let before = factors.load_record(user);
-    let had_none = before.is_ok_and(|record| record.factors().is_empty());
+    let had_no_factors = before.is_ok_and(|record| record.factors().is_empty());
     let (owner, bypass_code, until, requested_by) = match factors
         .reset(user, &actor.identity, needs_approval, expected_version)
         .await?
@@ -220,8 +220,8 @@ async fn perform_reset(
     let requester = requested_by.map(|requester| format!(", wanted by {requester}"));
     let resource = format!("{owner}{}", requester.unwrap_or_default());
     admin.audit_action(actor, AuditAction::SecondFactorReset, resource);
-    let notice = MfaNotification {
-        event: if had_none {
+    let notification = MfaNotification {
+        event: if had_no_factors {
             MfaEvent::EnrollmentCodeIssued
         } else {
             MfaEvent::Reset
@@ -231,7 +231,7 @@ async fn perform_reset(
         origin: None,
     };
     // Each bypass code is a separate event.
-    factors.notify(notice, &format!("reset {until}"));
+    factors.notify(notification, &format!("reset {until}"));
     let filter = SessionFilter {
         user: Some(owner.to_string()),
         limit: Some(MAX_SESSION_LIMIT),
@@ -254,8 +254,8 @@ async fn perform_reset(
 }
 
 fn to_mfa_user(record: &MfaRecord, now: WallMs, factors: Option<&MfaManager>) -> MfaUser {
-    let day_pass = factors.and_then(|factors| factors.active_bypass_code(record));
-    let day_bypass = day_pass.map(|bypass| DayBypassInfo {
+    let active_bypass = factors.and_then(|factors| factors.active_bypass_code(record));
+    let day_bypass = active_bypass.map(|bypass| DayBypassInfo {
         until: clock::format_timestamp(bypass.until),
         uses: bypass.uses,
         given_by: bypass.issued_by,
@@ -305,14 +305,14 @@ pub(super) async fn list(
     let found = match &query.user {
         Some(user) => user_factors(&admin, &actor, user)
             .await
-            .map(|single| (vec![single], 0)),
+            .map(|record| (vec![record], 0)),
         None => all_factors(&admin, &actor).await,
     };
     let (records, unreadable) = match found {
         Ok(found) => found,
         Err(error) => return error.to_response(),
     };
-    let now = admin.handle.wall_now();
+    let now = admin.replication.wall_now();
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     let mut users: Vec<MfaUser> = records
         .iter()

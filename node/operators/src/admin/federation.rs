@@ -111,7 +111,7 @@ pub(super) async fn copies(
     let (Some(id), Some(federation)) = (id, admin.federation.clone()) else {
         return no_metadata();
     };
-    let now = clock::timestamp(admin.handle.wall_now());
+    let now = clock::timestamp(admin.replication.wall_now());
     let signers = query.certificates.map(SignerCertificates::Pem);
     let sources = match query.url {
         Some(url) => vec![FederationSource { url, signers }],

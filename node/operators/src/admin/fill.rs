@@ -72,7 +72,7 @@ pub(super) async fn fill(
     }
     let resource = format!("{} synthetic sessions", request.count);
     admin.audit_action(&actor, AuditAction::TicketGrantingTicketCreated, resource);
-    match create_all(&admin.handle, &demo, request).await {
+    match create_all(&admin.replication, &demo, request).await {
         Ok(()) => Json(json!({ "created": request.count })).into_response(),
         Err(error) => error_response(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     }
@@ -87,7 +87,7 @@ fn is_demo(folder: &Path) -> bool {
 }
 
 async fn create_all(
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
     demo: &Arc<DemoFillConfig>,
     request: FillRequest,
 ) -> Result<(), FillError> {
@@ -95,15 +95,15 @@ async fn create_all(
     let end = request.from.saturating_add(request.count);
     let mut workers: JoinSet<Result<(), FillError>> = JoinSet::new();
     for _ in 0..CONCURRENCY.min(request.count) {
-        let (handle, demo, next) = (handle.clone(), Arc::clone(demo), Arc::clone(&next));
+        let (replication, demo, next) = (replication.clone(), Arc::clone(demo), Arc::clone(&next));
         workers.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= end {
                     return Ok(());
                 }
-                let ticket = synthetic_session(number, handle.now(), &demo);
-                handle.create(ticket).await?;
+                let ticket = synthetic_session(number, replication.now(), &demo);
+                replication.create(ticket).await?;
             }
         });
     }

@@ -91,33 +91,40 @@ const MAX_SWEEP_ATTEMPTS: usize = 12;
 pub(super) async fn authorize_mfa_change(
     admin: &Admin,
     agent: &SupportAgent,
-    typed: &TypedName,
+    typed_name: &TypedName,
 ) -> Result<UserName, HelpDeskError> {
     if agent.is_help_desk {
-        match is_operator(admin, typed.as_str()).await {
-            _ if typed.key() == UserKey::new(&agent.actor.identity) => {
+        match is_operator(admin, typed_name.as_str()).await {
+            _ if typed_name.key() == UserKey::new(&agent.actor.identity) => {
                 return Err(HelpDeskError::OwnAccount);
             }
             Some(false) => {}
-            Some(true) => return Err(HelpDeskError::PrivilegedUser(typed.to_string())),
-            None => return Err(HelpDeskError::RoleUnknown(typed.to_string())),
+            Some(true) => return Err(HelpDeskError::PrivilegedUser(typed_name.to_string())),
+            None => return Err(HelpDeskError::RoleUnknown(typed_name.to_string())),
         }
     }
-    find_factor_owner(admin, typed).await
+    find_factor_owner(admin, typed_name).await
 }
 
 /// Resolves a typed name to the user name of the MFA record.
 pub(crate) async fn find_factor_owner(
     admin: &Admin,
-    typed: &TypedName,
+    typed_name: &TypedName,
 ) -> Result<UserName, HelpDeskError> {
     let record = admin
         .second_factors()
-        .and_then(|factors| factors.find(typed))
+        .and_then(|factors| factors.find(typed_name))
         .map_err(DocumentChangeError::from)?;
-    if is_ambiguous_name(admin.chain.as_ref(), &admin.handle, typed, &record).await {
+    if is_ambiguous_name(
+        admin.authenticators.as_ref(),
+        &admin.replication,
+        typed_name,
+        &record,
+    )
+    .await
+    {
         if !record.is_in_use() {
-            return Ok(castor_sso::factors::MfaManager::new_record_name(typed));
+            return Ok(castor_sso::factors::MfaManager::new_record_name(typed_name));
         }
         return Err(HelpDeskError::AmbiguousName(record.user.into()));
     }
@@ -129,13 +136,13 @@ pub(crate) async fn find_factor_owner(
 async fn is_ambiguous_name(
     chain: Option<&AuthenticatorChain>,
     handle: &ReplicationHandle,
-    typed: &TypedName,
+    typed_name: &TypedName,
     record: &MfaRecord,
 ) -> bool {
-    let Some(chain) = chain.filter(|_| record.user.as_str() != typed.as_str()) else {
+    let Some(chain) = chain.filter(|_| record.user.as_str() != typed_name.as_str()) else {
         return false;
     };
-    match chain.check_by_name(typed.as_str()).await {
+    match chain.check_by_name(typed_name.as_str()).await {
         AccountCheck::Allowed(account) => match chain
             .find_case_variant_owner(record.user.as_str(), &account.principal.name)
             .await
@@ -148,7 +155,7 @@ async fn is_ambiguous_name(
         AccountCheck::Denied(_) | AccountCheck::Unavailable => return true,
     }
     // For a source that cannot be searched, only a session proves that it has the name.
-    record.is_self_enrolled && !handle.store().sessions_of(typed.as_str()).is_empty()
+    record.is_self_enrolled && !handle.store().sessions_of(typed_name.as_str()).is_empty()
 }
 
 /// Returns whether a user is in `console.admins` or `console.viewers`, or `None` if that cannot
@@ -202,23 +209,23 @@ pub(super) async fn is_operator(admin: &Admin, user: &str) -> Option<bool> {
         .find(&filter, SessionSelection::LastUsed)
         .await
         .ok()?;
-    let in_sessions = found
+    let is_operator_in_sessions = found
         .sessions
         .iter()
         .map(|session| OperatorRoles::for_user(&session.tgt.principal, &config).exceeds_help_desk())
         .max();
     let is_operator = match admin
-        .chain
+        .authenticators
         .as_ref()?
         .check_by_name(record.user.as_str())
         .await
     {
-        _ if in_sessions == Some(Truth::True) => Truth::True,
+        _ if is_operator_in_sessions == Some(Truth::True) => Truth::True,
         AccountCheck::Allowed(account) => {
             OperatorRoles::for_user(&to_principal(*account), &config).exceeds_help_desk()
         }
         // Some directories return attributes only at login, so use those of the sessions.
-        AccountCheck::Denied(_) => in_sessions?,
+        AccountCheck::Denied(_) => is_operator_in_sessions?,
         // *Security*: the user may have become an administrator since the last login.
         AccountCheck::Unavailable => Truth::Unknown,
     };
@@ -268,13 +275,13 @@ async fn perform_bypass_issue(
             let requester = requester.map(|requester| format!(", wanted by {requester}"));
             let resource = format!("{owner}{}", requester.unwrap_or_default());
             admin.audit_action(actor, AuditAction::DayBypassIssued, resource);
-            let notice = MfaNotification {
+            let notification = MfaNotification {
                 event: MfaEvent::BypassCodeIssued,
                 user: owner.clone(),
                 attributes: Vec::new(),
                 origin: None,
             };
-            factors.notify(notice, &format!("day pass {until}"));
+            factors.notify(notification, &format!("day pass {until}"));
         }
     }
     Ok(outcome)
@@ -338,7 +345,7 @@ async fn perform_bypass_revocation(
 /// change anything.
 pub(super) async fn status(State(admin): State<Admin>) -> Json<BriefStatus> {
     Json(BriefStatus {
-        node: Some(admin.handle.node().to_string()),
+        node: Some(admin.replication.node().to_string()),
         scope: Some(ALLOWED_COMMANDS.to_owned()),
     })
 }
@@ -363,7 +370,7 @@ pub(super) async fn day_bypass(
     }
     if end {
         return match revoke_day_bypass(&admin, &agent, user).await {
-            Ok(ended) => Json(ended).into_response(),
+            Ok(revocation) => Json(revocation).into_response(),
             Err(error) => change_error_response(&error.into()),
         };
     }

@@ -40,7 +40,7 @@ fn key_error_response(error: KeyChangeError) -> Response {
 
 /// `GET /admin/v1/keys`: the keys by their public ids, without any secret.
 pub(super) async fn list(State(admin): State<Admin>) -> Json<ClusterKeyList> {
-    let (ring, state) = (admin.handle.keyring(), admin.keys.state());
+    let (ring, state) = (admin.replication.keyring(), admin.keys.state());
     let to_info = |entry: &castor_proto::seal::KeyEntry| {
         let used = state.get(entry.id()).and_then(|stored| stored.active_since);
         ClusterKeyInfo {
@@ -153,8 +153,8 @@ pub(super) async fn remove(
     let Some(id) = parse_key_id(&id) else {
         return key_error_response(KeyChangeError::UnknownKey);
     };
-    let removed = admin.keys.remove(id, force).await;
-    let missing = match removed {
+    let result = admin.keys.remove(id, force).await;
+    let propagation_error = match result {
         Err(error @ KeyChangeError::NotPropagated(_)) => Some(error),
         Err(error) => return key_error_response(error),
         Ok(()) => None,
@@ -179,7 +179,7 @@ pub(super) async fn remove(
             Err(error) => return error.to_response(),
         }
     }
-    match missing {
+    match propagation_error {
         Some(error) => key_error_response(error),
         None => Json(KeyRingChanged {
             key: id.to_string(),
@@ -212,7 +212,7 @@ async fn set_banned(admin: &Admin, actor: &Actor, node: &str, banned: bool) -> R
     let Ok(name) = NodeName::parse(node) else {
         return error_response(StatusCode::BAD_REQUEST, "this is not the name of a node");
     };
-    let status = admin.handle.status().await;
+    let status = admin.replication.status().await;
     let is_member = status.is_ok_and(|status| status.peers.iter().any(|peer| peer.node == name));
     let result = admin.keys.set_ban(&name, banned).await;
     if matches!(

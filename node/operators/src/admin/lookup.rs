@@ -31,14 +31,14 @@ fn digest(secret: &[u8; 32], key: &TicketKey) -> [u8; HANDLE_BYTES] {
 
 /// Finds the ticket with this handle. All keys of the ring are tried, because the handle may
 /// predate a key rotation.
-pub(crate) fn find_by_handle(handle: &ReplicationHandle, text: &str) -> Option<TicketKey> {
+pub(crate) fn find_by_handle(replication: &ReplicationHandle, text: &str) -> Option<TicketKey> {
     if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return None;
     }
     let mut bytes = [0; HANDLE_BYTES];
     hex::decode_to_slice(text, &mut bytes).ok()?;
     let [shard, prefix @ ..] = bytes;
-    let (ring, store) = (handle.keyring(), handle.store());
+    let (ring, store) = (replication.keyring(), replication.store());
     let secrets: Vec<&[u8; 32]> = (ring.iter())
         .map(|key| key.subkey(KeyPurpose::SessionHandle))
         .collect();
@@ -57,13 +57,13 @@ pub(crate) fn find_by_handle(handle: &ReplicationHandle, text: &str) -> Option<T
 
 /// Returns a superset of the sessions that match the filter, or `None` if a scan is needed.
 pub(super) fn candidate_sessions(
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
     filter: &SessionFilter,
 ) -> Option<Vec<TicketKey>> {
     if let Some(text) = &filter.handle {
-        return Some(find_by_handle(handle, text).into_iter().collect());
+        return Some(find_by_handle(replication, text).into_iter().collect());
     }
-    let sessions_of = |name: &String| handle.store().sessions_of(name);
+    let sessions_of = |name: &String| replication.store().sessions_of(name);
     if let Some(users) = &filter.users {
         return Some(users.iter().flat_map(sessions_of).collect());
     }

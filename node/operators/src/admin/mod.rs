@@ -94,7 +94,7 @@ const NO_DOCUMENTS: &str = "this node keeps no documents";
 /// The shared state of the admin API, the actuator and the console.
 #[derive(Clone)]
 pub struct Admin {
-    handle: ReplicationHandle,
+    replication: ReplicationHandle,
     keys: KeyManager,
     snapshots: SessionSnapshots,
     pub(crate) audit: Audit,
@@ -112,11 +112,11 @@ pub struct Admin {
     documents: Option<Documents>,
     pub(crate) factors: Option<MfaManager>,
     /// Resolves users with all their attributes, which determine operator roles.
-    chain: Option<AuthenticatorChain>,
+    authenticators: Option<AuthenticatorChain>,
     peer_queries: Option<PeerQueries>,
-    recorder: Option<PeakRecorder>,
+    peak_recorder: Option<PeakRecorder>,
     voters: Option<VoterManager>,
-    saml: Option<SamlReportFn>,
+    saml_report: Option<SamlReportFn>,
     pub(crate) saml_preview: Option<SamlPreviewFn>,
     federation: Option<federation::FederationClient>,
     /// Provides the external IdPs.
@@ -153,7 +153,7 @@ pub enum AdminError {
 #[derive(Debug)]
 pub struct AdminParts {
     /// The handle of the ticket replica.
-    pub handle: ReplicationHandle,
+    pub replication: ReplicationHandle,
     /// The keys of the cluster.
     pub keys: KeyManager,
     /// Saves the sessions when the whole cluster shuts down.
@@ -192,14 +192,14 @@ impl std::fmt::Debug for Admin {
 impl Admin {
     /// Creates an instance. The `with_` methods enable the optional features.
     pub fn new(parts: AdminParts) -> Self {
-        let scanner = StoreScanner::new(parts.handle.clone());
+        let scanner = StoreScanner::new(parts.replication.clone());
         let sessions = SessionManager::new(&parts, scanner.clone());
         Self {
             accounts: AccountLookup::new(&parts, sessions.clone()),
             scanner,
             sessions,
-            health: Health::new(parts.handle.clone()),
-            handle: parts.handle,
+            health: Health::new(parts.replication.clone()),
+            replication: parts.replication,
             keys: parts.keys,
             snapshots: parts.snapshots,
             audit: parts.audit,
@@ -211,11 +211,11 @@ impl Admin {
             doctor: None,
             documents: None,
             factors: None,
-            chain: None,
+            authenticators: None,
             peer_queries: None,
-            recorder: None,
+            peak_recorder: None,
             voters: None,
-            saml: None,
+            saml_report: None,
             saml_preview: None,
             federation: None,
             sso: None,
@@ -273,15 +273,15 @@ impl Admin {
 
     /// Enables role lookups, which keep the help desk from acting on privileged users.
     #[must_use]
-    pub fn with_chain(mut self, chain: &AuthenticatorChain) -> Self {
-        self.chain = Some(chain.clone());
+    pub fn with_authenticators(mut self, chain: &AuthenticatorChain) -> Self {
+        self.authenticators = Some(chain.clone());
         self
     }
 
     /// Enables the list of SAML SPs and the preview of their attributes.
     #[must_use]
     pub fn with_saml(mut self, report: SamlReportFn, preview: SamlPreviewFn) -> Self {
-        self.saml = Some(report);
+        self.saml_report = Some(report);
         self.saml_preview = Some(preview);
         self
     }
@@ -311,7 +311,7 @@ impl Admin {
         if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
             capacity::serve_peak_queries(queries, recorder);
         }
-        self.recorder = recorder;
+        self.peak_recorder = recorder;
         self
     }
 
@@ -348,7 +348,7 @@ impl Admin {
 
     /// Returns the current voters, or the configured ones if there is no list yet.
     fn list_voters(&self) -> Vec<String> {
-        let list = self.handle.reachability().voters.list.clone();
+        let list = self.replication.reachability().voters.list.clone();
         list.map_or_else(|| self.config.load().target_voters(), |list| list.names)
             .iter()
             .map(ToString::to_string)
@@ -357,7 +357,7 @@ impl Admin {
 
     /// Returns the SAML SPs that this node knows.
     pub(crate) fn service_providers(&self) -> Vec<ServiceProviderInfo> {
-        let report = self.saml.as_ref().map(|report| report());
+        let report = self.saml_report.as_ref().map(|report| report());
         report.unwrap_or_default().applications
     }
 
@@ -432,7 +432,7 @@ impl Admin {
             .route("/admin/v1/sessions/{handle}", get(api::sessions::show))
             .route(
                 &format!("{}/actuator/throttles", self.prefix),
-                get(api::throttles::submissions).merge(delete(api::throttles::clear_all)),
+                get(api::throttles::list_for_actuator).merge(delete(api::throttles::clear_all)),
             )
             .with_state(self.clone())
             .layer(axum::middleware::from_fn_with_state(

@@ -34,12 +34,12 @@ pub(super) fn routes() -> Router<Admin> {
 
 async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Actor>) -> Response {
     if !admin.health.has_started() {
-        let node = admin.handle.node().to_string();
+        let node = admin.replication.node().to_string();
         admin.audit_action(&actor, AuditAction::NodeStartedAlone, node);
-        if let Err(error) = admin.handle.start_alone().await {
+        if let Err(error) = admin.replication.start_alone().await {
             return replication_error(error);
         }
-        admin.handle.ready_within(READY_TIMEOUT).await;
+        admin.replication.ready_within(READY_TIMEOUT).await;
     }
     let state = replica::readiness_label(admin.health.readiness()).to_owned();
     Json(lifecycle::NodeStateResponse { state }).into_response()
@@ -47,7 +47,7 @@ async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Act
 
 async fn show_voters(State(admin): State<Admin>) -> Response {
     Json(castor_ops::voters::describe(
-        &admin.handle.reachability().voters,
+        &admin.replication.reachability().voters,
     ))
     .into_response()
 }
@@ -83,7 +83,7 @@ async fn show_without_quorum(State(admin): State<Admin>) -> Response {
         return error_response(StatusCode::NOT_FOUND, "this node keeps no second factors");
     };
     Json(QuorumOverrideStatus {
-        node: admin.handle.node().to_string(),
+        node: admin.replication.node().to_string(),
         setting: admin.config.load().factors.accept_without_quorum,
         seconds_left: factors.quorum_override().time_left().as_secs(),
     })
@@ -107,7 +107,7 @@ async fn allow_without_quorum(
     }
     if let Some(factors) = &admin.factors {
         factors.quorum_override().allow_for(duration);
-        let resource = format!("{} for {seconds} s", admin.handle.node());
+        let resource = format!("{} for {seconds} s", admin.replication.node());
         admin.audit_action(&actor, AuditAction::WithoutQuorumAllowed, resource);
     }
     show_without_quorum(State(admin)).await

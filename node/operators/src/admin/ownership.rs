@@ -124,7 +124,7 @@ pub(super) async fn check_name_ownership(
         current_name = current_name.or(trace.current_name.map(String::from));
     }
     let is_renamed = |current_name: &String| UserKey::new(current_name) != UserKey::new(user);
-    let is_same = match &holder_id {
+    let is_same_owner = match &holder_id {
         None => false,
         Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
     };
@@ -134,7 +134,7 @@ pub(super) async fn check_name_ownership(
         .iter()
         .any(|candidate| candidate.name() == source);
     let owner = match (current_name.filter(is_renamed), &holder_id) {
-        _ if is_same => OwnerStatus::Same,
+        _ if is_same_owner => OwnerStatus::Same,
         (Some(current_name), _) => OwnerStatus::Renamed(current_name),
         (None, Some(_)) => OwnerStatus::Other,
         // Only the external IdP knows whether such a user still exists.
@@ -277,9 +277,9 @@ async fn select_records(
     for user in users {
         let record = factors.find(&TypedName::new(user));
         let record = record.map_err(|error| Box::new(change_error_response(&error.into())))?;
-        let owner = check_ownership(&admin.accounts, &record).await;
-        let (owner, id) = owner.map_err(|error| Box::new(lookup_error_response(&error)))?;
-        if predicate(&owner) {
+        let status = check_ownership(&admin.accounts, &record).await;
+        let (status, id) = status.map_err(|error| Box::new(lookup_error_response(&error)))?;
+        if predicate(&status) {
             selected.push((record, id));
         }
     }

@@ -51,13 +51,13 @@ fn effective_limit(query: &RefusalQuery) -> usize {
 
 /// Describes the query for the audit log. `user` must already be masked if necessary.
 fn describe_query(query: &RefusalQuery, user: Option<String>) -> String {
-    let ago = |seconds: Option<u64>| seconds.map(|seconds| format!("{seconds}s"));
+    let format_age = |seconds: Option<u64>| seconds.map(|seconds| format!("{seconds}s"));
     let fields = [
         ("user", user),
         ("application", query.application.clone()),
         ("reference", query.reference.clone()),
-        ("since", ago(query.since)),
-        ("until", ago(query.until)),
+        ("since", format_age(query.since)),
+        ("until", format_age(query.until)),
     ];
     let fields = fields.into_iter();
     let criteria: Vec<String> = fields
@@ -146,7 +146,7 @@ async fn help_desk_may_see_typed_name(admin: &Admin, typed: &str) -> Option<bool
     let mut user = typed.to_owned();
     // Users may type an alias or another spelling of their canonical name.
     for name in [typed, UserKey::new(typed).as_str()] {
-        if let Some(chain) = &admin.chain
+        if let Some(chain) = &admin.authenticators
             && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
         {
             user = account.principal.name.into();
@@ -187,7 +187,7 @@ async fn cluster_refusals(
         .await;
     admin.audit_action(actor, AuditAction::AuditListed, describe_query(query, user));
     let (responses, unresponsive) = query_peers::<RefusalList>(
-        &admin.handle,
+        &admin.replication,
         admin.peer_queries.as_ref(),
         QUERY_TOPIC,
         query,
@@ -256,7 +256,7 @@ pub(super) struct LocalRefusals {
 impl LocalRefusals {
     pub(super) fn new(admin: &Admin) -> Self {
         Self {
-            handle: admin.handle.clone(),
+            handle: admin.replication.clone(),
             config: admin.config.clone(),
             audit: admin.audit.clone(),
             throttle: admin.throttle.clone(),

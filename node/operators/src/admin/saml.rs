@@ -106,7 +106,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
         fingerprint: key.certificate.fingerprint(),
     };
     let keys = load_keys(documents).into_iter().map(to_info).collect();
-    let report = admin.saml.as_ref().map(|report| report());
+    let report = admin.saml_report.as_ref().map(|report| report());
     let mut body = SamlReport {
         keys,
         ..report.unwrap_or_default()

@@ -271,7 +271,7 @@ pub struct SessionManager {
 impl SessionManager {
     pub(super) fn new(parts: &AdminParts, scanner: StoreScanner) -> Self {
         Self {
-            handle: parts.handle.clone(),
+            handle: parts.replication.clone(),
             config: parts.config.clone(),
             audit: parts.audit.clone(),
             slo: parts.slo.clone(),
@@ -303,13 +303,13 @@ impl SessionManager {
     /// Counts the sessions of the whole cluster.
     pub(crate) async fn activity(&self) -> Result<SessionActivity, AdminError> {
         self.scanner
-            .run_scan(|handle| {
-                let now = handle.now();
+            .run_scan(|replication| {
+                let now = replication.now();
                 let mut activity = SessionActivity {
                     sessions: 0,
                     logins_per_minute: [0; 60],
                 };
-                handle.store().visit(TicketKind::Tgt, &mut |entry| {
+                replication.store().visit(TicketKind::Tgt, &mut |entry| {
                     let body = entry.body.as_ref();
                     let body = body.and_then(|body| TicketBody::decode(body).ok());
                     if let Some(body) = body.filter(|body| is_live(&entry, body, now))
@@ -431,7 +431,7 @@ impl SessionManager {
         let visited = destroyed.services.clone();
         let notified = self.slo.notify(SessionEnd {
             key: session.entry.key,
-            masked: session.body.id.masked(),
+            masked_id: session.body.id.masked(),
             principal: Some(session.tgt.principal),
             partial: destroyed.missing > 0,
             visited: destroyed.services,
@@ -452,13 +452,13 @@ impl SessionManager {
 
 /// Searches the sessions in `keys`, or all sessions if it is `None`.
 fn search(
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
     filter: &SessionFilter,
     selection: SessionSelection,
     keys: Option<Vec<TicketKey>>,
 ) -> SessionMatches {
-    let ring = handle.keyring();
-    let now = handle.now();
+    let ring = replication.keyring();
+    let now = replication.now();
     let limit = filter.limit();
     let mut latest = BTreeMap::new();
     let (mut total, mut more) = (0, false);
@@ -475,7 +475,7 @@ fn search(
         }
         !(more && selection == SessionSelection::Any)
     };
-    let store = handle.store();
+    let store = replication.store();
     match keys {
         Some(keys) => {
             let mut entries = keys.iter().filter_map(|key| store.entry(key));

@@ -44,12 +44,12 @@ async fn fixture() -> Fixture {
     let mut config = Config::defaults().unwrap().audit;
     config.output = config::types::AuditOutput::File;
     config.file = Some(audit_file.clone());
-    let address = AuditOrigin {
+    let origin = AuditOrigin {
         node: "cas1".to_owned(),
         server: None,
     };
     let registry = node.metrics.registry();
-    let audit = castor_audit::start(&config, address, Clock::system(), registry).unwrap();
+    let audit = castor_audit::start(&config, origin, Clock::system(), registry).unwrap();
     let sources: Vec<Arc<dyn Authenticator>> = Vec::new();
     let live = LiveConfig::from_loaded(config::load(&config::ConfigSources::default()).unwrap());
     let stored = StoredClusterKeys::open(
@@ -66,7 +66,7 @@ async fn fixture() -> Fixture {
     };
     let keys = KeyManager::start(stored, parts, registry).unwrap();
     let admin = Admin::new(AdminParts {
-        handle: node.handle.clone(),
+        replication: node.handle.clone(),
         keys,
         snapshots: SessionSnapshots::new(
             &Config::defaults().unwrap(),
@@ -206,7 +206,7 @@ impl Fixture {
 async fn socket_needs_unix_peer_and_tcp_needs_token() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    let by_token = fixture.admin.router(token_access());
+    let token_router = fixture.admin.router(token_access());
     let valid = format!("Bearer {TOKEN}");
     let invalid = format!("Bearer {TOKEN}x");
     for path in ["/admin/v1/status", "/admin/v1/sessions", "/admin/v1/keys"] {
@@ -231,7 +231,7 @@ async fn socket_needs_unix_peer_and_tcp_needs_token() {
                     ..request()
                 };
                 assert_eq!(
-                    authorized.send(&by_token).await.0,
+                    authorized.send(&token_router).await.0,
                     code,
                     "{path} {bearer:?}"
                 );
@@ -565,10 +565,10 @@ async fn throttles_are_listed_cleared_and_audited() {
         .collect();
     assert_eq!(cleared, ["user=jane: 1 cleared", "all: 3 cleared"]);
     assert_eq!(events[0]["action"], "THROTTLES_LISTED");
-    let by_token = fixture.admin.router(token_access());
+    let token_router = fixture.admin.router(token_access());
     for path in ["/admin/v1/throttles", "/cas/actuator/throttles"] {
         assert_eq!(
-            TestRequest::new("GET", path).send(&by_token).await.0,
+            TestRequest::new("GET", path).send(&token_router).await.0,
             401,
             "{path}"
         );

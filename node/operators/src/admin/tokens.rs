@@ -124,7 +124,7 @@ async fn perform_token_change(
             };
             factors.notify(
                 notice,
-                &format!("token {serial} {}", admin.handle.wall_now()),
+                &format!("token {serial} {}", admin.replication.wall_now()),
             );
         }
     }
@@ -268,12 +268,12 @@ pub(super) async fn unassign(
     let record = admin
         .second_factors()
         .and_then(|factors| factors.load_record(&user));
-    let needs_pass =
-        record.is_ok_and(|stored| stored.is_enrollment_code_expired(admin.handle.wall_now()));
+    let needs_bypass_code =
+        record.is_ok_and(|stored| stored.is_enrollment_code_expired(admin.replication.wall_now()));
     Json(HardwareTokenChanged {
         serial: serial.trim().to_owned(),
         user: user.into(),
-        needs_bypass_code: Some(needs_pass),
+        needs_bypass_code: Some(needs_bypass_code),
     })
     .into_response()
 }

@@ -58,7 +58,7 @@ pub(super) async fn upstream_diagnostics(admin: &Admin) -> UpstreamDiagnostics {
     let mut diagnostics = UpstreamDiagnostics::default();
     diagnostics
         .nodes
-        .insert(admin.handle.node().to_string(), local_upstreams(sso));
+        .insert(admin.replication.node().to_string(), local_upstreams(sso));
     if let Some(queries) = &admin.peer_queries {
         let responses = queries
             .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
@@ -139,7 +139,7 @@ async fn trial_result(
 }
 
 fn upstream_states(sso: &Sso) -> Vec<UpstreamState> {
-    let now = clock::timestamp(sso.replica.date_now());
+    let now = clock::timestamp(sso.replica.wall_now());
     sso.upstreams.states(&sso.config.load(), now)
 }
 

@@ -80,14 +80,14 @@ fn phrase_context(phrase: &AdvicePhrase) -> Value {
 }
 
 fn peak_row(peak: &MetricPeak) -> Value {
-    let number = |value: f64| match peak.metric {
+    let format_number = |value: f64| match peak.metric {
         CapacityMetric::Processor => Value::from(format!("{value:.2}")),
         _ => Value::from(value as u64),
     };
     context! {
         figure => peak.metric.name(),
-        peak => number(peak.peak),
-        limit => peak.limit.map(number),
+        peak => format_number(peak.peak),
+        limit => peak.limit.map(format_number),
         percent => peak.utilization.map(percent),
         hour => peak.format_hour(),
     }

@@ -38,8 +38,8 @@ async fn show(request: SignedInRequest) -> Response {
         Ok(counts) => counts,
         Err(error) => return request.admin_error_page(&error),
     };
-    let now = request.site.sso.replica.date_now();
-    let length = now.millis_since(counts.from);
+    let now = request.site.sso.replica.wall_now();
+    let span_ms = now.millis_since(counts.from);
     let rows = counts.actions.iter().map(|(action, count)| {
         context! { name => action.title(), action => action.name(), count }
     });
@@ -54,7 +54,7 @@ async fn show(request: SignedInRequest) -> Response {
         .chunks(10)
         .enumerate()
         .map(|(index, buckets)| {
-            let begin = counts.from + length * (index as u64 * 10) / counts.histogram.len() as u64;
+            let begin = counts.from + span_ms * (index as u64 * 10) / counts.histogram.len() as u64;
             context! { begin => begin.as_millis(), count => buckets.iter().sum::<usize>() }
         });
     request.render(

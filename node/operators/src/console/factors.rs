@@ -80,7 +80,7 @@ async fn list(request: SignedInRequest) -> Response {
         "" => all_factors(admin, &actor).await,
         user => user_factors(admin, &actor, user)
             .await
-            .map(|entry| (vec![entry], 0)),
+            .map(|record| (vec![record], 0)),
     };
     let (records, closed) = match found {
         Ok(found) => found,
@@ -106,7 +106,7 @@ async fn list(request: SignedInRequest) -> Response {
         .iter()
         .filter(|record| !is_nobody || record.is_protected());
     let rows = visible.take(MAX_ROWS).map(|record| row(&request, record));
-    let guarded = records.iter().filter(|entry| !entry.factors().is_empty());
+    let guarded = records.iter().filter(|record| !record.factors().is_empty());
     let guarded = guarded.count();
     request.render(
         "factors.html",
@@ -124,7 +124,7 @@ async fn list(request: SignedInRequest) -> Response {
 }
 
 pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
-    let now = request.site.sso.replica.date_now();
+    let now = request.site.sso.replica.wall_now();
     // The most common factor comes first.
     let factors = Factor::BUILT_IN.into_iter().rev().flat_map(|factor| {
         let authenticators = kinds::for_factor(factor).authenticators(record).into_iter();

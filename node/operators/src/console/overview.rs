@@ -87,7 +87,7 @@ async fn show(request: SignedInRequest) -> Response {
 /// Runs the checks of `castor doctor` that need no probe. The checks report only the number of
 /// invalid files, so this node's file errors are appended.
 fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> Vec<Value> {
-    let now = i64::try_from(request.site.sso.replica.date_now().as_secs()).unwrap_or(i64::MAX);
+    let now = i64::try_from(request.site.sso.replica.wall_now().as_secs()).unwrap_or(i64::MAX);
     let checks = doctor::run_checks(diagnostics, now).into_iter();
     let reported = checks.flat_map(|(_, outcome)| match outcome {
         CheckOutcome::Failed(findings) => findings,
@@ -215,16 +215,16 @@ fn key_rows(request: &SignedInRequest) -> Vec<Value> {
 
 /// Returns this node's certificate files and the certificates of its peers, earliest expiry first.
 fn certificate_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
-    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or_default() * 1_000;
+    let to_millis = |seconds: i64| u64::try_from(seconds).unwrap_or_default() * 1_000;
     let local_node = diagnostics.status.node.as_str();
     let files = diagnostics.certificates.iter().map(|file| {
-        context! { node => local_node, key => file.key.as_str(), ends => ms(file.expires) }
+        context! { node => local_node, key => file.key.as_str(), ends => to_millis(file.expires) }
     });
     let peers = diagnostics.nodes.iter().filter_map(|(node, report)| {
         let expires = report.info.as_ref()?.expires?;
         let is_peer = node != local_node;
         is_peer.then(
-            || context! { node => node.as_str(), key => "cluster.certificate", ends => ms(expires) },
+            || context! { node => node.as_str(), key => "cluster.certificate", ends => to_millis(expires) },
         )
     });
     let mut rows: Vec<Value> = files.chain(peers).collect();

@@ -117,7 +117,7 @@ impl Site for Console {
         if !config.console.is_enabled() {
             return Err(Box::new(request.context.error(ErrorPageKind::NotFound)));
         }
-        let client = request.context.client.client.address;
+        let client = request.context.client.remote.address;
         let peer = peer.and_then(Peer::ip);
         let is_trusted = |ip: IpAddr| {
             let trusted = &config.http.trusted_proxies;

@@ -137,7 +137,7 @@ async fn list(request: SignedInRequest) -> Response {
 }
 
 pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
-    let tickets = &request.site.sso.replica;
+    let replica = &request.site.sso.replica;
     let StoredSession { entry, body, tgt } = session;
     let visited = entry.services.iter().map(|(_, visited)| visited);
     let mut visited: Vec<_> = visited
@@ -153,17 +153,17 @@ pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
         context! {
             name => definition.map(|definition| definition.name.clone()),
             url => mask_tickets(&visited.url),
-            at => tickets.date(visited.stamp).as_millis(),
+            at => replica.to_wall_time(visited.stamp).as_millis(),
         }
     });
     context! {
-        handle => ticket_handle(&tickets.keyring(), &entry.key),
+        handle => ticket_handle(&replica.keyring(), &entry.key),
         user => tgt.principal.name.as_str(),
         user_query => form::encode(tgt.principal.name.as_str()),
         address => tgt.client_address.as_str(),
-        began => tickets.date(tgt.authenticated_at).as_millis(),
-        used => tickets.date(entry.last_used).as_millis(),
-        ends => tickets.date(body.hard_expiry).as_millis(),
+        began => replica.to_wall_time(tgt.authenticated_at).as_millis(),
+        used => replica.to_wall_time(entry.last_used).as_millis(),
+        ends => replica.to_wall_time(body.hard_expiry).as_millis(),
         provider => tgt.principal.login.provider(),
         remembered => tgt.remember_me,
         offline => OfflineAccess::from_fields(&body.fields).map(|offline| offline.client_id),

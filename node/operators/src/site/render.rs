@@ -101,27 +101,27 @@ impl SiteRenderer {
         template: &str,
         page_values: Value,
     ) -> Response {
-        let theme = context.sso.web.renderer();
+        let page_renderer = context.sso.web.renderer();
         let messages = self
             .console_messages
             .as_ref()
-            .unwrap_or(&theme.account_messages);
+            .unwrap_or(&page_renderer.account_messages);
         let catalog = messages.negotiate(&context.languages());
         let flash = read_flash::<S>(context.headers);
         let find = |key: &str| catalog.get(key).cloned();
         let flash_text = flash.as_ref();
         let flash_text =
             flash_text.and_then(|flash| text::format_message(find, &flash.key, &flash.values));
-        let asset = |name: &str| theme.assets.url(name).unwrap_or_default();
+        let asset = |name: &str| page_renderer.assets.url(name).unwrap_or_default();
         let prefix = context.sso.prefix();
         let shared = context! {
             t => catalog.value(),
             done => flash_text,
             is_refused => flash.as_ref().is_some_and(|flash| flash.is_error),
-            now => context.sso.replica.date_now().as_millis(),
+            now => context.sso.replica.wall_now().as_millis(),
             at => format!("{prefix}{}", S::ENTRY.path),
             prefix,
-            brand => theme.brand.value.clone(),
+            brand => page_renderer.brand.value.clone(),
             asset => context! {
                 style => asset("castor.css"),
                 theme => asset("theme.css"),
@@ -132,7 +132,7 @@ impl SiteRenderer {
             },
         };
         let values = context! { ..page_values, ..shared };
-        let (status, html) = match self.render(&theme, template, values) {
+        let (status, html) = match self.render(&page_renderer, template, values) {
             Ok(html) => (status, html),
             Err(error) => {
                 // Log reference: files/template
@@ -159,11 +159,11 @@ impl SiteRenderer {
     /// Renders a template. If a custom template fails, the built-in ones are used.
     fn render(
         &self,
-        theme: &castor_web::PageRenderer,
+        page_renderer: &castor_web::PageRenderer,
         name: &str,
         values: Value,
     ) -> Result<String, minijinja::Error> {
-        let replacements = theme.templates.account_overrides();
+        let replacements = page_renderer.templates.account_overrides();
         if self.console_messages.is_none() && !replacements.is_empty() {
             // Compile on each request. The page is rarely opened, and there is then no cache to
             // clear on reload.

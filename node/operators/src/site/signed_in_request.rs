@@ -56,19 +56,19 @@ impl<S: Site> FromRequest<S> for SignedInRequest<S> {
 
 impl<S: Site> SignedInRequest<S> {
     async fn authenticate(request: Request, site: &S) -> Result<Self, Box<Response>> {
-        let received = HttpRequest::from_request(request, site.sso()).await;
-        let mut received = received.map_err(|status| Box::new(status.into_response()))?;
-        let body = received.take_body();
+        let http_request = HttpRequest::from_request(request, site.sso()).await;
+        let mut http_request = http_request.map_err(|status| Box::new(status.into_response()))?;
+        let body = http_request.take_body();
         let request = UncheckedRequest {
             site,
-            context: received.context(),
+            context: http_request.context(),
         };
-        S::check_access(&request, received.head.extensions.get::<Peer>())?;
-        let query = Form::parse(received.head.uri.query().unwrap_or_default().as_bytes());
+        S::check_access(&request, http_request.head.extensions.get::<Peer>())?;
+        let query = Form::parse(http_request.head.uri.query().unwrap_or_default().as_bytes());
         let query =
             query.map_err(|_| Box::new(request.context.error(ErrorPageKind::BadRequest)))?;
-        let page = request.page_path(&received);
-        let authorized = match received.head.method {
+        let page = request.page_path(&http_request);
+        let authorized = match http_request.head.method {
             Method::POST => request.authorize_post(&page, body).await?,
             _ => match query.single("ticket") {
                 Ok(Some(ticket)) => {
@@ -85,8 +85,8 @@ impl<S: Site> SignedInRequest<S> {
         } = authorized;
         Ok(Self {
             site: site.clone(),
-            client: received.client,
-            head: received.head,
+            client: http_request.client,
+            head: http_request.head,
             session,
             role,
             query,
@@ -112,7 +112,7 @@ impl<S: Site> SignedInRequest<S> {
         Actor {
             name: name.to_string(),
             identity: name.to_string(),
-            client: self.client.client.address,
+            client: self.client.remote.address,
         }
     }
 
@@ -150,8 +150,8 @@ pub(crate) struct UncheckedRequest<'a, S: Site> {
 
 impl<S: Site> UncheckedRequest<'_, S> {
     /// Renders a 403 page with the message `refused_<reason>`.
-    pub(crate) fn refuse(&self, why: &str, name: &str) -> Response {
-        self.refuse_with_status(StatusCode::FORBIDDEN, why, name)
+    pub(crate) fn refuse(&self, reason: &str, name: &str) -> Response {
+        self.refuse_with_status(StatusCode::FORBIDDEN, reason, name)
     }
 
     /// Renders the error page for a form that exceeds the body limit, or is too large to preserve
@@ -173,8 +173,8 @@ impl<S: Site> UncheckedRequest<'_, S> {
         see_other(response, &self.site.full_path(path))
     }
 
-    fn page_path(&self, received: &HttpRequest) -> PagePath {
-        let target = received.head.uri.path_and_query();
+    fn page_path(&self, http_request: &HttpRequest) -> PagePath {
+        let target = http_request.head.uri.path_and_query();
         let target = target.map_or("", |target| target.as_str());
         PagePath::new(
             target
@@ -191,23 +191,23 @@ impl<S: Site> UncheckedRequest<'_, S> {
 
     /// Builds a site cookie with the current time as its last use.
     pub(crate) fn issue_cookie(&self, session: &TicketId, user: &str) -> Option<HeaderValue> {
-        let tickets = &self.context.sso.replica;
+        let replica = &self.context.sso.replica;
         let cookie = SiteCookie {
             session: session.clone(),
             user_digest: site_cookie::hash_user_name(user),
-            last_used: tickets.now(),
+            last_used: replica.now(),
         };
         let nonce = self.context.sso.rng.bytes::<NONCE_BYTES>();
         cookie.to_header::<S>(
-            &tickets.keyring(),
+            &replica.keyring(),
             nonce,
             self.context.cookie_pin().as_deref(),
         )
     }
 
     async fn check_session(&self, cookie: &SiteCookie) -> Result<SessionStatus, Box<Response>> {
-        let tickets = &self.context.sso.replica;
-        if S::HAS_IDLE_TIMEOUT && cookie.is_idle(tickets.now()) {
+        let replica = &self.context.sso.replica;
+        if S::HAS_IDLE_TIMEOUT && cookie.is_idle(replica.now()) {
             return Ok(SessionStatus::LoginRequired(
                 LoginRequirement::Reauthenticate,
             ));

@@ -41,9 +41,9 @@ const TICKET_ACTIONS: [AuditAction; 2] = [
 #[derive(Debug)]
 pub struct PeakRecorderParts {
     /// The handle of the ticket replica.
-    pub handle: ReplicationHandle,
+    pub replication: ReplicationHandle,
     /// The current configuration.
-    pub live: LiveConfig,
+    pub config: LiveConfig,
     /// Counts logins and tickets.
     pub audit: Audit,
     /// CPU seconds spent on password hashing.
@@ -79,7 +79,7 @@ impl PeakRecorder {
             "1 while the node can save its hourly peaks to disk.",
         )?;
         registry.register(Box::new(stored.clone()))?;
-        let peaks = PeakStore::open(parts.live.load().node.state_folder.join(PEAKS_FILE));
+        let peaks = PeakStore::open(parts.config.load().node.state_folder.join(PEAKS_FILE));
         stored.set(peaks.problem().is_none().into());
         Ok(Self(Arc::new(RecorderInner {
             parts,
@@ -101,7 +101,7 @@ impl PeakRecorder {
 
     /// Samples the counters and saves the peaks periodically, until the task is aborted.
     pub async fn run(self) {
-        let mut progress = self.0.parts.handle.progress();
+        let mut progress = self.0.parts.replication.progress();
         // An error means that replication has stopped, and the node is about to exit.
         let _ = progress.wait_for(|progress| progress.bootstrapped).await;
         let sampling = async {
@@ -134,9 +134,9 @@ impl PeakRecorder {
     /// Returns the current peaks and the resource limits of this node.
     pub async fn history(&self) -> LoadHistory {
         self.sample().await;
-        let node = self.0.parts.handle.node().to_string();
+        let node = self.0.parts.replication.node().to_string();
         let mut machine = machine::read_limits(&node);
-        let config = self.0.parts.live.load();
+        let config = self.0.parts.config.load();
         let budget = MemoryBudget::for_process(&config);
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let if_limited = |threads: usize, setting: Option<usize>| {
@@ -174,12 +174,12 @@ impl PeakRecorder {
 
     async fn sample(&self) {
         let PeakRecorderParts {
-            handle,
+            replication,
             audit,
             password_cpu,
             ..
         } = &self.0.parts;
-        let peers = handle
+        let peers = replication
             .status()
             .await
             .map(|status| status.peers)
@@ -199,18 +199,18 @@ impl PeakRecorder {
             password_cpu_secs: password_cpu.get(),
         };
         // Bootstrapping is not user load, and the node may not know the wall-clock time yet.
-        if handle.readiness() == Readiness::Bootstrapping {
+        if replication.readiness() == Readiness::Bootstrapping {
             *lock(&self.0.window) = RateWindow::starting_with(reading);
             return;
         }
         let rates = lock(&self.0.window).advance(reading);
         // A node also refuses logins when it holds twice its limit, including ended sessions.
-        let gauges = handle.store().gauges();
+        let gauges = replication.store().gauges();
         let stored = gauges.entries(TicketKind::Tgt);
         let sessions = gauges.tickets(TicketKind::Tgt).max(stored / 2);
         let memory = machine::resident_memory().unwrap_or_default() >> 20;
         self.0.peaks.record(HourlyPeaks {
-            hour: HourlyPeaks::hour_number(handle.wall_now()),
+            hour: HourlyPeaks::hour_number(replication.wall_now()),
             nodes: u32::try_from(ready.count() + 1).unwrap_or_default(),
             sessions: u32::try_from(sessions).unwrap_or_default(),
             memory: u32::try_from(memory).unwrap_or_default(),

@@ -32,8 +32,8 @@ impl RateWindow {
     }
 
     /// Adds a sample, and returns the rates of the minute that ends with it.
-    pub(super) fn advance(&mut self, now: CounterSample) -> HourlyPeaks {
-        let age = |earlier: &CounterSample| now.at.saturating_duration_since(earlier.at);
+    pub(super) fn advance(&mut self, latest: CounterSample) -> HourlyPeaks {
+        let age = |past: &CounterSample| latest.at.saturating_duration_since(past.at);
         while self.0.get(1).is_some_and(|next| age(next) >= MINUTE) {
             self.0.pop_front();
         }
@@ -42,16 +42,16 @@ impl RateWindow {
             .back()
             .is_none_or(|last| age(last) >= MIN_SAMPLE_SPACING)
         {
-            self.0.push_back(now);
+            self.0.push_back(latest);
         }
-        let earlier = self.0.front().unwrap_or(&now);
+        let past = self.0.front().unwrap_or(&latest);
         // Do not extrapolate the first seconds after a start to a whole minute.
-        let seconds = age(earlier).max(MINUTE).as_secs_f64();
+        let seconds = age(past).max(MINUTE).as_secs_f64();
         let rate = |field: fn(&CounterSample) -> f64, unit: f64| {
-            let steps = self.0.iter().zip(self.0.iter().skip(1).chain([&now]));
+            let steps = self.0.iter().zip(self.0.iter().skip(1).chain([&latest]));
             let cluster_total = steps
                 .map(|(from, to)| (field(to) - field(from)) * f64::from(from.nodes.max(to.nodes)));
-            [field(&now) - field(earlier), cluster_total.sum()]
+            [field(&latest) - field(past), cluster_total.sum()]
                 .map(|count| (count * unit / seconds).round() as u32)
         };
         let rates = [

@@ -21,7 +21,7 @@ const DEFLATE_ENCODING: &str = "urn:oasis:names:tc:SAML:2.0:bindings:URL-Encodin
 
 /// A message that was decoded from a query or a posted form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RedirectMessage {
+pub struct DecodedMessage {
     pub kind: SamlMessageKind,
     /// The XML text.
     pub message: Vec<u8>,
@@ -69,7 +69,7 @@ impl<'a> RawParams<'a> {
 /// # Errors
 ///
 /// Fails if a parameter is missing, repeated or wrongly encoded, or if the message is too long.
-pub fn decode(query: &str) -> Result<RedirectMessage, BindingError> {
+pub fn decode(query: &str) -> Result<DecodedMessage, BindingError> {
     let raw = RawParams::parse(query)?;
     let (kind, message) = match (raw.request, raw.response) {
         (Some(message), None) => (SamlMessageKind::Request, message),
@@ -100,7 +100,7 @@ pub fn decode(query: &str) -> Result<RedirectMessage, BindingError> {
         &percent_decode(message, kind.parameter())?,
         kind.parameter(),
     )?;
-    Ok(RedirectMessage {
+    Ok(DecodedMessage {
         kind,
         message: inflate(&message, kind)?,
         relay_state,

@@ -237,8 +237,8 @@ mod tests {
             }),
             signed: false,
         };
-        let draft = request.write();
-        let root = parse(draft.text().as_bytes(), &XmlLimits::MESSAGE).unwrap();
+        let written = request.write();
+        let root = parse(written.text().as_bytes(), &XmlLimits::MESSAGE).unwrap();
         assert_eq!(AuthnRequest::parse(&root), Ok(request));
     }
 }

@@ -37,8 +37,8 @@ impl AuthnResponse {
     ) -> Result<CanonicalXml, SamlMessageError> {
         let assertion = match &self.assertion {
             Some(assertion) => {
-                let draft = assertion.write(&self.header);
-                Some(protect_assertion(draft, protection)?)
+                let unsigned = assertion.write(&self.header);
+                Some(protect_assertion(unsigned, protection)?)
             }
             None => None,
         };

@@ -190,9 +190,9 @@ fn response_is_canonical_and_both_signatures_verify() {
             sign_response: Some(&credential),
             encrypt_assertion: None,
         };
-        let draft = response().write(protection).unwrap();
-        let root = parse_xml(draft.text());
-        assert_eq!(canonicalize(&root, &[], None), draft.text());
+        let written = response().write(protection).unwrap();
+        let root = parse_xml(written.text());
+        assert_eq!(canonicalize(&root, &[], None), written.text());
         let certificates = [credential.certificate().clone()];
         assert_eq!(verify(&root, &certificates, Sha1Policy::Deny), Ok(()));
         let assertion = root.required_child(ASSERTION, "Assertion").unwrap();
@@ -293,9 +293,9 @@ fn assertion_is_signed_before_encryption() {
             sign_response: Some(&credential),
             encrypt_assertion: Some((&recipient, cipher)),
         };
-        let draft = response().write(protection).unwrap();
-        assert!(!draft.text().contains("alice"));
-        let root = parse_xml(draft.text());
+        let written = response().write(protection).unwrap();
+        assert!(!written.text().contains("alice"));
+        let root = parse_xml(written.text());
         let certificates: [Certificate; 1] = [credential.certificate().clone()];
         assert_eq!(verify(&root, &certificates, Sha1Policy::Deny), Ok(()));
 

@@ -104,7 +104,7 @@ impl LocalIdpMetadata {
     /// Writes the document. Its content type is `application/samlmetadata+xml`.
     pub fn write(&self) -> String {
         let attributes = [("entityID", &*self.entity_id)];
-        let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
+        let document = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
             entity.element(METADATA, "Extensions", [], |extensions| {
                 let digest = [("Algorithm", "http://www.w3.org/2001/04/xmlenc#sha256")];
                 extensions.leaf(ALGORITHM, "DigestMethod", digest, "");
@@ -125,7 +125,7 @@ impl LocalIdpMetadata {
                 contact.write(entity);
             }
         });
-        draft.into_text()
+        document.into_text()
     }
 
     /// Writes the `IDPSSODescriptor`. The schema prescribes the order of its children.

@@ -43,7 +43,7 @@ impl LocalSpMetadata<'_> {
     /// Writes the document. Its content type is `application/samlmetadata+xml`.
     pub fn write(&self) -> String {
         let attributes = [("entityID", self.entity_id)];
-        let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
+        let document = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
             if let Some(kind) = self.subject_id {
                 entity.element(METADATA, "Extensions", [], |extensions| {
                     write_entity_attributes(
@@ -60,7 +60,7 @@ impl LocalSpMetadata<'_> {
                 contact.write(entity);
             }
         });
-        draft.into_text()
+        document.into_text()
     }
 
     /// Writes the `SPSSODescriptor`. The schema prescribes the order of its children.

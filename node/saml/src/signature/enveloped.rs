@@ -41,15 +41,15 @@ const MAX_PREFIXES: usize = 32;
 ///
 /// [`XmlSignatureError::MissingId`], and [`XmlSignatureError::Signing`] if the cryptographic library fails.
 pub fn sign(
-    draft: CanonicalXml,
+    unsigned: CanonicalXml,
     credential: &SamlCredential,
 ) -> Result<CanonicalXml, XmlSignatureError> {
-    let (before, after) = draft.split_at_signature();
+    let (before, after) = unsigned.split_at_signature();
     let mut context = Context::new(&SHA256);
     context.update(before.as_bytes());
     context.update(after.as_bytes());
     let info = SignedInfo {
-        reference: format!("#{}", draft.id().ok_or(XmlSignatureError::MissingId)?),
+        reference: format!("#{}", unsigned.id().ok_or(XmlSignatureError::MissingId)?),
         digest: STANDARD.encode(context.finish()),
         method: signature_method(credential),
     };
@@ -69,7 +69,7 @@ pub fn sign(
             });
         });
     });
-    Ok(draft.with_signature(&signature))
+    Ok(unsigned.with_signature(&signature))
 }
 
 /// The content that the signature value covers.

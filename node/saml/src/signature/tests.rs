@@ -250,12 +250,12 @@ fn rejects_signature_wrapping() {
 #[test]
 fn signed_output_is_canonical_and_verifies() {
     for credential in [idp_credential(), ec_credential()] {
-        let draft = CanonicalXml::write(PROTOCOL, "Response", [("ID", "_1")], |response| {
+        let unsigned = CanonicalXml::write(PROTOCOL, "Response", [("ID", "_1")], |response| {
             response.leaf(SIGNATURE, "KeyName", [], "<&>");
             response.mark_signature_position();
             response.leaf(PROTOCOL, "Status", [], "");
         });
-        let signed = sign(draft, &credential).unwrap();
+        let signed = sign(unsigned, &credential).unwrap();
         let root = parse_xml(signed.text());
         assert_eq!(canonicalize(&root, &[], None), signed.text());
         assert!(root.elements().nth(1).unwrap().is(SIGNATURE, "Signature"));

@@ -118,8 +118,8 @@ mod tests {
         ] {
             assert_eq!(decode(&document).as_deref(), Ok(&*declaring("UTF-8")));
         }
-        let university = "<?xml version='1.0' encoding='Shift_JIS'?><a>大学</a>";
-        let (encoded, _, _) = encoding_rs::SHIFT_JIS.encode(university);
+        let japanese = "<?xml version='1.0' encoding='Shift_JIS'?><a>大学</a>";
+        let (encoded, _, _) = encoding_rs::SHIFT_JIS.encode(japanese);
         assert!(decode(&encoded).unwrap().contains("大学"));
         let utf8 = declaring("utf-8");
         assert!(matches!(decode(utf8.as_bytes()), Ok(Cow::Borrowed(same)) if same == utf8));

@@ -374,14 +374,12 @@ fn resolve_entity(entity: &BytesRef<'_>) -> Result<Cow<'static, str>, XmlError> 
 }
 
 fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), XmlError> {
-    let version_ok = declaration
-        .version()
-        .is_ok_and(|version_ok| version_ok == "1.0");
+    let version = declaration.version().is_ok_and(|version| version == "1.0");
     let encoding = match declaration.encoding() {
         None => true,
         Some(encoding) => encoding.is_ok_and(|name| name.eq_ignore_ascii_case("utf-8")),
     };
-    if version_ok && encoding {
+    if version && encoding {
         Ok(())
     } else {
         Err(XmlError::Encoding)

@@ -30,13 +30,13 @@ fn required_and_rejected_attributes_decide_access() {
     let rejected = |map: &str| format!("\"rejectedAttributes\": {map}");
     let typed = r#"{"@class": "java.util.HashMap",
         "role": ["java.util.HashSet", ["faculty", "staff"]], "mail": ["nobody"]}"#;
-    let any = "\"requireAllAttributes\": false";
+    let require_any = "\"requireAllAttributes\": false";
     let ignore_case = "\"caseInsensitive\": true";
     for (body, expected) in [
         (required(r#"{"role": ["^sta"]}"#), Granted),
         (required(r#"{"ROLE": ["^staff$"]}"#), Granted),
         (required(typed), Denied),
-        (format!("{}, {any}", required(typed)), Granted),
+        (format!("{}, {require_any}", required(typed)), Granted),
         (required(r#"{"none": ["x"]}"#), Denied),
         (required(r#"{"empty": [".*"]}"#), Denied),
         (required(r#"{"role": ["STAFF"]}"#), Denied),
@@ -49,7 +49,7 @@ fn required_and_rejected_attributes_decide_access() {
         (rejected(r#"{"role": ["staff"], "none": ["x"]}"#), Granted),
         (
             format!(
-                "{}, {any}",
+                "{}, {require_any}",
                 rejected(r#"{"role": ["staff"], "none": ["x"]}"#)
             ),
             Denied,
@@ -117,7 +117,7 @@ fn unicode_case_folding_never_grants_access() {
 fn time_based_strategy_limits_access_period() {
     let noon = 1_788_264_000_000;
     let class = "PTimeBasedRegisteredServiceAccessStrategy";
-    for (body, now, open) in [
+    for (body, now, is_allowed) in [
         (
             "\"startingDateTime\": \"2026-09-01T12:00:00Z\"",
             noon - 1,
@@ -141,10 +141,10 @@ fn time_based_strategy_limits_access_period() {
         let headers = HeaderMap::new();
         assert_eq!(
             service.allows_request(&request_at(now, &headers)),
-            open,
+            is_allowed,
             "{body}"
         );
-        let expected = if open {
+        let expected = if is_allowed {
             AccessDecision::Granted
         } else {
             AccessDecision::Closed
@@ -182,7 +182,7 @@ fn request_strategy_matches_address_and_headers() {
         address: Some([10, 20, 3, 4].into()),
         headers: &headers,
     };
-    for (body, open) in [
+    for (body, is_allowed) in [
         (r#""ipAddress": "^10\\.20\\.""#, true),
         (r#""ipAddress": "^10\\.21\\.""#, false),
         (r#""userAgent": "firefox""#, true),
@@ -196,7 +196,7 @@ fn request_strategy_matches_address_and_headers() {
         (r#""headers": {"X-Other": ".*"}"#, false),
     ] {
         let service = service_with_strategy(class, body);
-        assert_eq!(service.allows_request(&request), open, "{body}");
+        assert_eq!(service.allows_request(&request), is_allowed, "{body}");
     }
     let service = service_with_strategy(class, r#""ipAddress": ".*""#);
     let without_address = AccessRequest {

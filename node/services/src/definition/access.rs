@@ -167,9 +167,9 @@ fn read_time_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
             TimeZone::UTC
         }),
     };
-    let mut read_time = |key: &str, edge| {
+    let mut read_time = |key: &str, boundary| {
         let text = policy.text(key)?;
-        let time = datetime::parse(&text, &zone, edge);
+        let time = datetime::parse(&text, &zone, boundary);
         if time.is_none() {
             policy.error_at(key, "is not a date and time such as 2026-09-01T08:00:00Z");
         }

@@ -54,15 +54,15 @@ fn read_single_use_policy(fields: &mut FieldReader<'_, '_>, key: &str) -> Option
     }
     let text = policy.scalar("timeToLive");
     let lifetime = text.as_deref().and_then(parse_seconds);
-    let valid = lifetime.filter(|s| (1..=300).contains(s));
-    if text.is_some() && valid.is_none() {
+    let valid_lifetime = lifetime.filter(|s| (1..=300).contains(s));
+    if text.is_some() && valid_lifetime.is_none() {
         policy.error_at(
             "timeToLive",
             "must be 1 to 300 seconds, such as 10 or PT10S",
         );
     }
     policy.finish(UnknownKeys::Reject);
-    valid
+    valid_lifetime
 }
 
 /// Returns the session's maximum lifetime and idle timeout.

@@ -75,8 +75,9 @@ fn check_unsupported_module(fields: &mut FieldReader<'_, '_>, key: &str) {
     ]
     .iter()
     .any(|member| policy.is_set(member));
-    let forced = policy.scalar("forceExecution");
-    let is_configured = is_configured || forced.is_some_and(|f| f.eq_ignore_ascii_case("true"));
+    let force_execution = policy.scalar("forceExecution");
+    let is_configured =
+        is_configured || force_execution.is_some_and(|f| f.eq_ignore_ascii_case("true"));
     policy.ignore_rest();
     if enabled && is_configured {
         fields.warn_at(key, "has no effect: Castor has no such login step");
@@ -128,11 +129,12 @@ pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy 
             "bypassPrincipalAttributeValue",
         ],
     );
-    mfa.bypassed = policy.flag("bypassEnabled", false);
+    mfa.bypass_all = policy.flag("bypassEnabled", false);
     mfa.bypass_if_missing = policy.flag("bypassIfMissingPrincipalAttribute", false);
-    mfa.force = policy.flag("forceExecution", false);
+    mfa.force_login = policy.flag("forceExecution", false);
     // `forceExecution` requires MFA at every login, so a trusted browser must not skip it.
-    mfa.ignore_trusted_browser = policy.flag("bypassTrustedDeviceEnabled", false) || mfa.force;
+    mfa.ignore_trusted_browser =
+        policy.flag("bypassTrustedDeviceEnabled", false) || mfa.force_login;
     mfa.duo.failure_mode = read_failure_mode(&mut policy, &mfa.factors);
     policy.warn_if_set(
         "bypassForRequestIpAddress",

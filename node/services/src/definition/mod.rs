@@ -139,7 +139,7 @@ pub struct RegisteredService {
     pub expires: Option<WallMs>,
     /// The definition as written, including ignored keys, with secrets masked.
     pub document: serde_json::Value,
-    public_key: Option<PublicKeyLocation>,
+    key_location: Option<PublicKeyLocation>,
     key: Option<ServicePublicKey>,
     matcher: ServiceMatcher,
 }
@@ -289,7 +289,7 @@ impl RegisteredService {
             proxy: proxy::read(fields, &service_id),
             expires: lifetimes::read_expiry(fields),
             document,
-            public_key: read_public_key(fields),
+            key_location: read_public_key(fields),
             key: None,
             service_id,
             matcher: matcher?,
@@ -331,7 +331,7 @@ impl RegisteredService {
         {
             fields.warn_at("logoutUrl", "has no effect with logoutType NONE");
         }
-        if self.uses_encryption() && self.public_key.is_none() {
+        if self.uses_encryption() && self.key_location.is_none() {
             let key = if self.username.encrypt {
                 "usernameAttributeProvider"
             } else {
@@ -390,7 +390,9 @@ impl RegisteredService {
     /// Returns the location of the public key, if the service uses encryption. The caller must load
     /// the key and pass it to [`Self::set_key`].
     pub fn required_key(&self) -> Option<&PublicKeyLocation> {
-        self.public_key.as_ref().filter(|_| self.uses_encryption())
+        self.key_location
+            .as_ref()
+            .filter(|_| self.uses_encryption())
     }
 
     /// Sets the service's public key.
@@ -489,7 +491,7 @@ impl RegisteredService {
 
     /// Returns whether the service accepts an existing session. If not, the user must log in again.
     pub fn accepts_session(&self, session: &SessionFacts<'_>) -> bool {
-        let forces_login = self.factors.force
+        let forces_login = self.factors.force_login
             && !self
                 .factors
                 .required_factors(session.principal, false)

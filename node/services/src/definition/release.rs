@@ -81,7 +81,7 @@ fn read_policy(
     mut policy: FieldReader<'_, '_>,
     class: &str,
     protocol: ServiceProtocol,
-    authentication: &mut bool,
+    releases_authentication: &mut bool,
 ) -> Option<(i64, ReleasePolicy)> {
     let reserved = reserved_names(protocol);
     let mut condition = None;
@@ -90,10 +90,11 @@ fn read_policy(
         return None;
     };
     // `DenyAll` also withholds the authentication attributes.
-    let deny = matches!(selection, AttributeSelection::None);
+    let denies_all = matches!(selection, AttributeSelection::None);
     // Federations treat any attribute beyond an entity category's bundle as a violation.
-    let default = !deny && !matches!(selection, AttributeSelection::Federation(_));
-    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", default) && !deny;
+    let default = !denies_all && !matches!(selection, AttributeSelection::Federation(_));
+    *releases_authentication &=
+        policy.flag("authorizedToReleaseAuthenticationAttributes", default) && !denies_all;
     let order = policy.number("order").unwrap_or(0);
     let filter = policy.object("attributeFilter").and_then(read_filter);
     let principal_id_attribute = policy.text("principalIdAttribute");
@@ -104,7 +105,7 @@ fn read_policy(
     check_common_keys(&mut policy);
     let notice = super::consent::read(&mut policy, protocol);
     // A policy that releases nothing cannot release more because of an unknown key.
-    policy.finish(if deny {
+    policy.finish(if denies_all {
         UnknownKeys::Warn
     } else {
         UnknownKeys::Reject
@@ -112,7 +113,7 @@ fn read_policy(
     let parsed = ReleasePolicy {
         selection,
         filter: filter.map(|(_, filter)| filter),
-        principal_id_attribute: principal_id_attribute.filter(|_| !deny),
+        principal_id_attribute: principal_id_attribute.filter(|_| !denies_all),
         notice,
         condition,
     };
@@ -314,8 +315,8 @@ fn check_common_keys(policy: &mut FieldReader<'_, '_>) {
             policy.error_at(key, &format!("{feature} is not supported; set it to false"));
         }
     }
-    let canonical = policy.text("canonicalizationMode");
-    if canonical.is_some_and(|mode| !mode.eq_ignore_ascii_case("NONE")) {
+    let canonicalization = policy.text("canonicalizationMode");
+    if canonicalization.is_some_and(|mode| !mode.eq_ignore_ascii_case("NONE")) {
         policy.error_at("canonicalizationMode", "only NONE is supported here");
     }
     if let Some(mut repository) = policy.object("principalAttributesRepository") {
@@ -390,7 +391,7 @@ enum MappedFilterKind {
 
 fn read_mapped_filter(fields: &mut FieldReader<'_, '_>, kind: MappedFilterKind) -> ValueFilter {
     let ignore_case = fields.flag("caseInsensitive", true);
-    let extent = if fields.flag("completeMatch", false) {
+    let match_mode = if fields.flag("completeMatch", false) {
         MatchMode::Full
     } else {
         MatchMode::Partial
@@ -408,7 +409,7 @@ fn read_mapped_filter(fields: &mut FieldReader<'_, '_>, kind: MappedFilterKind) 
                 }
                 _ => (source.trim(), ""),
             };
-            match Pattern::compile(source, extent, ignore_case) {
+            match Pattern::compile(source, match_mode, ignore_case) {
                 Ok(pattern) => attribute_rules.push(FilterRule {
                     pattern,
                     replacement: (!replacement.is_empty()).then(|| replacement.to_owned()),

@@ -79,7 +79,7 @@ pub(super) fn placeholder_from_json(
     }
     let mut service = match build_placeholder(kept.clone(), status) {
         None if protocol.has_clients() => build_placeholder(matching_nothing(kept), status)?,
-        found => found?,
+        placeholder => placeholder?,
     };
     service.protocol = protocol;
     service.document = document::to_masked_json(node);

@@ -187,7 +187,7 @@ impl FolderScan {
 /// Fails if a folder cannot be read or exceeds a limit.
 pub fn list_definitions(folder: &Path) -> Result<Vec<PathBuf>, DefinitionLoadError> {
     let mut listing = FolderListing::default();
-    collect(folder, 0, &mut listing);
+    collect_files(folder, 0, &mut listing);
     listing.files.sort();
     let problems = listing.problems;
     if problems.is_empty() {
@@ -214,7 +214,7 @@ fn scan_with_stored(
     cache: &mut ParseCache,
 ) -> FolderScan {
     let mut listing = FolderListing::default();
-    collect(folder, 0, &mut listing);
+    collect_files(folder, 0, &mut listing);
     listing.files.sort();
     listing.ignored.files.sort();
     let mut files = cache.parse_files(listing.files);
@@ -283,9 +283,9 @@ fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, DefinitionFileError>) -> D
         }
     };
     if let Some(service) = &mut service {
-        let number = id_from_file_name(&path);
+        let file_name_id = id_from_file_name(&path);
         if service.status == DefinitionStatus::Valid
-            && number.is_some_and(|number| number != service.id)
+            && file_name_id.is_some_and(|file_name_id| file_name_id != service.id)
         {
             let message = format!(
                 "the number in the file name differs from the id, {}",
@@ -461,7 +461,7 @@ struct FolderListing {
     is_incomplete: bool,
 }
 
-fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
+fn collect_files(folder: &Path, depth: usize, listing: &mut FolderListing) {
     if depth > MAX_DEPTH {
         let message = format!("more than {MAX_DEPTH} folders deep");
         listing.problems.push(file_diagnostic(folder, &message));
@@ -481,7 +481,7 @@ fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
         if hidden {
             // Skip hidden entries, which belong to editors and version control.
         } else if is_folder {
-            collect(&path, depth + 1, listing);
+            collect_files(&path, depth + 1, listing);
         } else if path
             .extension()
             .is_some_and(|e| e.eq_ignore_ascii_case("json"))

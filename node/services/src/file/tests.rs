@@ -81,13 +81,14 @@ fn warns_of_duplicate_patterns_and_misnamed_files() {
     let loaded = load(dir.path()).unwrap();
     let messages: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     let messages = messages.join("\n");
-    let first = "is never used: the definition with id 2 has the same serviceId and comes first";
+    let unused_warning =
+        "is never used: the definition with id 2 has the same serviceId and comes first";
     assert!(
-        messages.contains(&format!("App-1.json: {first}")),
+        messages.contains(&format!("App-1.json: {unused_warning}")),
         "{messages}"
     );
     assert!(
-        messages.contains(&format!("App-7.json: {first}")),
+        messages.contains(&format!("App-7.json: {unused_warning}")),
         "{messages}"
     );
     assert!(
@@ -201,9 +202,9 @@ fn older_definition_keeps_duplicate_client_id() {
         );
         std::fs::write(folder.path().join(format!("{name}.json")), text).unwrap();
     };
-    let (client, app) = ("OidcRegisteredService", r#""clientId": "app","#);
-    write("b", client, 8, app);
-    write("c", client, 7, app);
+    let (oidc_class, client_id_member) = ("OidcRegisteredService", r#""clientId": "app","#);
+    write("b", oidc_class, 8, client_id_member);
+    write("c", oidc_class, 7, client_id_member);
     let scan = scan_folder(folder.path());
     let errors = |file: &DefinitionFile| {
         file.report
@@ -226,13 +227,13 @@ fn older_definition_keeps_duplicate_client_id() {
     // An error in the older definition does not hand the client id to the newer one.
     write(
         "c",
-        client,
+        oidc_class,
         7,
         r#""clientId": "app", "encryptIdToken": true,"#,
     );
     assert_eq!(load_client().unwrap().status, DefinitionStatus::Rejected);
     // A client never takes the id from a service of another protocol.
-    write("c", client, 8, r#""clientId": "c","#);
+    write("c", oidc_class, 8, r#""clientId": "c","#);
     write("d", "CasRegisteredService", 8, "");
     let snapshot = load(folder.path()).unwrap().into_snapshot();
     assert_eq!(
@@ -247,13 +248,13 @@ fn older_definition_keeps_duplicate_client_id() {
 #[test]
 fn client_without_redirect_uris_disables_only_itself() {
     let fixture = CatchAllFixture::new();
-    for address in ["", r#", "serviceId": "^https://a(""#] {
-        let text = format!("{{{CLASS}, \"id\": 9, \"clientId\": \"a\"{address}}}");
+    for service_id_member in ["", r#", "serviceId": "^https://a(""#] {
+        let text = format!("{{{CLASS}, \"id\": 9, \"clientId\": \"a\"{service_id_member}}}");
         let text = text.replace(".CasReg", ".OidcReg");
         assert_eq!(
             fixture.write_and_reload("client-9.json", &text),
             [true; 3],
-            "{address}"
+            "{service_id_member}"
         );
     }
 }
@@ -470,13 +471,13 @@ impl BackupFixture {
         self.dir.path().join("services")
     }
 
-    fn create(&self, numbers: std::ops::RangeInclusive<i64>) -> Vec<i64> {
-        create_files(&self.path(), numbers);
+    fn create(&self, ids: std::ops::RangeInclusive<i64>) -> Vec<i64> {
+        create_files(&self.path(), ids);
         self.reload()
     }
 
-    fn remove(&self, numbers: std::ops::RangeInclusive<i64>) -> Vec<i64> {
-        for number in numbers {
+    fn remove(&self, ids: std::ops::RangeInclusive<i64>) -> Vec<i64> {
+        for number in ids {
             std::fs::remove_file(self.path().join(format!("app-{number}.json"))).unwrap();
         }
         self.reload()
@@ -505,13 +506,13 @@ impl BackupFixture {
     }
 }
 
-fn create_files(path: &Path, numbers: std::ops::RangeInclusive<i64>) {
-    numbers.for_each(|number| write(path, &format!("app-{number}.json"), number));
+fn create_files(path: &Path, ids: std::ops::RangeInclusive<i64>) {
+    ids.for_each(|number| write(path, &format!("app-{number}.json"), number));
 }
 
 fn active_ids(folder: &ServiceFolder) -> Vec<i64> {
-    let registry = folder.registry().snapshot();
-    let mut ids: Vec<i64> = registry.iter().map(|service| service.id).collect();
+    let snapshot = folder.registry().snapshot();
+    let mut ids: Vec<i64> = snapshot.iter().map(|service| service.id).collect();
     ids.sort_unstable();
     ids
 }
@@ -596,18 +597,18 @@ async fn applied_deletion_is_not_reverted() {
 
 #[test]
 fn restored_file_keeps_other_missing_definitions_active() {
-    for number in [2, 4, 15] {
-        let fixture = BackupFixture::new(number);
-        let all = id_ranges(&[1..=number]);
-        assert_eq!(fixture.remove(1..=number), all);
-        for restored in 1..=number {
+    for count in [2, 4, 15] {
+        let fixture = BackupFixture::new(count);
+        let all = id_ranges(&[1..=count]);
+        assert_eq!(fixture.remove(1..=count), all);
+        for restored in 1..=count {
             assert_eq!(
                 fixture.create(restored..=restored),
                 all,
-                "{restored} of {number}"
+                "{restored} of {count}"
             );
             assert_eq!(fixture.after_restart(), all);
-            let missing = usize::try_from(number - restored).unwrap();
+            let missing = usize::try_from(count - restored).unwrap();
             assert_eq!(fixture.folder.missing().files.len(), missing);
         }
     }

@@ -176,12 +176,12 @@ fn end_of_host(url: &str) -> Option<usize> {
     let start = url.find("://")? + 3;
     let rest = url.get(start..)?;
     let authority = rest.split(['/', '?', '#']).next()?;
-    let host = if authority.starts_with('[') {
+    let host_len = if authority.starts_with('[') {
         authority.find(']')? + 1
     } else {
         authority.find(':').unwrap_or(authority.len())
     };
-    (host > 0 && !authority.contains('@')).then_some(start + host)
+    (host_len > 0 && !authority.contains('@')).then_some(start + host_len)
 }
 
 fn singleton(text: &str, is_exact: bool) -> PrefixSet {

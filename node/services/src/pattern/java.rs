@@ -391,12 +391,12 @@ impl Translator<'_> {
             'x' | 'u' => self.translate_hex(c)?,
             'p' | 'P' => self.translate_property(c == 'P')?,
             '1'..='9' if !in_class => {
-                let digits = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
-                self.emit_backreference(c, self.rest.len() - digits.len());
+                let after_digits = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
+                self.emit_backreference(c, self.rest.len() - after_digits.len());
             }
             'k' if !in_class && self.rest.starts_with('<') => {
-                let name = self.rest.find('>').map_or(self.rest.len(), |end| end + 1);
-                self.emit_backreference(c, name);
+                let name_len = self.rest.find('>').map_or(self.rest.len(), |end| end + 1);
+                self.emit_backreference(c, name_len);
             }
             _ if c.is_ascii_alphanumeric() => {
                 return Err(PatternError::UnsupportedEscape(c));

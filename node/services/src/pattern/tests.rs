@@ -197,9 +197,9 @@ fn dot_never_matches_line_end_in_service_url() {
 
 #[test]
 fn partial_and_case_sensitive_patterns() {
-    let part = Pattern::compile("staff", MatchMode::Partial, false).unwrap();
-    assert_eq!(part.matches("nonstaff"), Ok(true));
-    assert_eq!(part.matches("STAFF"), Ok(false));
+    let partial = Pattern::compile("staff", MatchMode::Partial, false).unwrap();
+    assert_eq!(partial.matches("nonstaff"), Ok(true));
+    assert_eq!(partial.matches("STAFF"), Ok(false));
 }
 
 #[test]
@@ -303,10 +303,10 @@ proptest! {
     #[test]
     fn compiling_never_panics(pattern in "[\\[\\](){}?*+.^$|\\\\a-cQEdwpu0-9<>=!:&~,-]{0,40}") {
         let full = Pattern::compile(&pattern, MatchMode::Full, true);
-        let part = Pattern::compile(&pattern, MatchMode::Partial, true);
-        if let (Ok(full), Ok(part)) = (full, part) {
+        let partial = Pattern::compile(&pattern, MatchMode::Partial, true);
+        if let (Ok(full), Ok(partial)) = (full, partial) {
             for text in ["", "a", "abc", "a-1", "https://a.example.edu/aaaa"] {
-                if let (Ok(true), Ok(found)) = (full.matches(text), part.matches(text)) {
+                if let (Ok(true), Ok(found)) = (full.matches(text), partial.matches(text)) {
                     prop_assert!(found, "{:?} matches {:?} in full mode but not in partial mode", pattern, text);
                 }
             }
@@ -344,20 +344,20 @@ proptest! {
             && pattern.matches(&url) == Ok(true)
         {
             let escaped = Pattern::compile(&escaped, MatchMode::Full, true).unwrap();
-            let named = pattern.pins_host(&url);
-            let as_written = escaped.matches(&url) == Ok(true);
-            prop_assert!(named || pattern.leaves_host_open() || !as_written, "{:?} {}", pattern, url);
-            if !named {
+            let is_pinned = pattern.pins_host(&url);
+            let matches_literally = escaped.matches(&url) == Ok(true);
+            prop_assert!(is_pinned || pattern.leaves_host_open() || !matches_literally, "{:?} {}", pattern, url);
+            if !is_pinned {
                 return Ok(());
             }
-            prop_assert!(as_written, "{:?} {}", pattern, url);
+            prop_assert!(matches_literally, "{:?} {}", pattern, url);
             let end = text.find([':', '/']).unwrap_or(text.len());
             for host in [other.clone(), format!("{}{other}", &text[..end])] {
-                let elsewhere = format!("https://{host}{}", &text[end..]);
-                prop_assert_ne!(escaped.matches(&elsewhere), Ok(true), "{:?} {}", escaped, elsewhere);
+                let substituted_url = format!("https://{host}{}", &text[end..]);
+                prop_assert_ne!(escaped.matches(&substituted_url), Ok(true), "{:?} {}", escaped, substituted_url);
                 prop_assert!(
-                    pattern.matches(&elsewhere) != Ok(true) || !pattern.pins_host(&elsewhere),
-                    "{:?} {}", pattern, elsewhere
+                    pattern.matches(&substituted_url) != Ok(true) || !pattern.pins_host(&substituted_url),
+                    "{:?} {}", pattern, substituted_url
                 );
             }
         }

@@ -186,13 +186,14 @@ fn saml_service(
     pattern: &str,
     extra: &serde_json::Value,
 ) -> RegisteredService {
-    let mut text = serde_json::json!({
+    let mut document = serde_json::json!({
         "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "metadataLocation": "/sp.xml",
         "id": id, "name": "n", "evaluationOrder": order, "serviceId": pattern,
     });
     let members = extra.as_object().unwrap().clone();
-    text.as_object_mut().unwrap().extend(members);
-    RegisteredService::parse_lenient(&text.to_string(), &mut DefinitionReport::default()).unwrap()
+    document.as_object_mut().unwrap().extend(members);
+    RegisteredService::parse_lenient(&document.to_string(), &mut DefinitionReport::default())
+        .unwrap()
 }
 
 #[test]
@@ -204,24 +205,24 @@ fn lookup_is_restricted_to_protocol() {
         saml_service(3, 3, "https://wiki.edu/sp", &no_extra),
         saml_service(4, 4, r"^https://.*", &no_extra),
     ]));
-    let found = |entity: &str| registry.service_provider(entity, &[]).map(|s| s.id);
-    assert_eq!(found("https://wiki.edu/sp"), Ok(3));
-    assert_eq!(found("HTTPS://wiki.edu/SP"), Ok(3));
+    let find_sp = |entity: &str| registry.service_provider(entity, &[]).map(|s| s.id);
+    assert_eq!(find_sp("https://wiki.edu/sp"), Ok(3));
+    assert_eq!(find_sp("HTTPS://wiki.edu/SP"), Ok(3));
     assert_eq!(
-        found("https://app.edu/sp"),
+        find_sp("https://app.edu/sp"),
         Ok(4),
         "CAS definitions do not match entity ids"
     );
-    assert_eq!(found("urn:sp"), Err(ServiceLookupError::NotRegistered));
+    assert_eq!(find_sp("urn:sp"), Err(ServiceLookupError::NotRegistered));
     assert_eq!(registry.find("https://wiki.edu/x").unwrap().id, 1);
 
     let saml_first = ServiceRegistry::new(RegistrySnapshot::new(vec![
         saml_service(3, 3, r"^https://wiki\.edu/.*", &no_extra),
         service(5, "campus", 5, r"^https://.*"),
     ]));
-    let url = saml_first.definition_for("https://wiki.edu/x", None);
+    let result = saml_first.definition_for("https://wiki.edu/x", None);
     assert_eq!(
-        url.unwrap_err(),
+        result.unwrap_err(),
         ServiceLookupError::BlockedBySkipped {
             skipped: 3,
             wider: 5
@@ -235,21 +236,21 @@ fn sp_does_not_fall_through_to_broader_definition() {
     let no_extra = serde_json::json!({});
     let wide = || saml_service(9, 9, "^https://.*", &no_extra);
     let narrow = |extra| saml_service(1, 1, "https://wiki.edu/sp", &extra);
-    let found = |first: RegisteredService| {
+    let lookup = |first: RegisteredService| {
         let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![first, wide()]));
-        let found = registry.service_provider("https://wiki.edu/sp", &[]);
-        found.map(|service| (service.id, service.status == DefinitionStatus::Valid))
+        let lookup = registry.service_provider("https://wiki.edu/sp", &[]);
+        lookup.map(|service| (service.id, service.status == DefinitionStatus::Valid))
     };
-    assert_eq!(found(narrow(no_extra.clone())), Ok((1, true)));
+    assert_eq!(lookup(narrow(no_extra.clone())), Ok((1, true)));
     let invalid = narrow(serde_json::json!({"skipValidatingAuthnRequest": true}));
     assert_eq!(
-        found(invalid),
+        lookup(invalid),
         Ok((1, false)),
         "the invalid definition still matches"
     );
     let unordered = narrow(serde_json::json!({"evaluationOrder": "soon"}));
     assert_eq!(
-        found(unordered),
+        lookup(unordered),
         Err(ServiceLookupError::BlockedBySkipped {
             skipped: 1,
             wider: 9
@@ -271,7 +272,7 @@ fn sp_does_not_fall_through_to_broader_definition() {
         );
         let broken =
             RegisteredService::parse_lenient(&text, &mut DefinitionReport::default()).unwrap();
-        assert_eq!(found(broken), Ok(expected), "{class}");
+        assert_eq!(lookup(broken), Ok(expected), "{class}");
     }
 }
 

@@ -64,7 +64,10 @@ pub(super) fn compute_attributes(
     let single = |value: Result<String, MissingReason>| value.map(|value| vec![value]);
     let computed = [
         ("eduPersonPrincipalName", single(context.principal_name())),
-        ("eduPersonScopedAffiliation", context.affiliations(&merged)),
+        (
+            "eduPersonScopedAffiliation",
+            context.scoped_affiliations(&merged),
+        ),
         (
             "schacHomeOrganization",
             single(context.scope().map(str::to_owned)),
@@ -97,7 +100,7 @@ pub(super) fn compute_attributes(
 fn add_configured_values(merged: &mut Attributes, settings: &config::SamlConfig) {
     let has_value = |merged: &Attributes, name: &str, value: &str| {
         let mut values = attributes::get(merged, name).unwrap_or_default().iter();
-        values.any(|item| item.eq_ignore_ascii_case(value))
+        values.any(|existing| existing.eq_ignore_ascii_case(value))
     };
     let add = |merged: &mut Attributes, name: &str, value: &str| {
         if !has_value(merged, name, value) {
@@ -155,16 +158,20 @@ impl IdentifierContext<'_> {
         }
     }
 
-    fn affiliations(&self, merged: &Attributes) -> Result<Vec<String>, MissingReason> {
+    fn scoped_affiliations(&self, merged: &Attributes) -> Result<Vec<String>, MissingReason> {
         let existing = attributes::get(merged, AFFILIATION).unwrap_or_default();
-        let has_value = |value: &&str| existing.iter().any(|item| item.eq_ignore_ascii_case(value));
+        let has_value = |value: &&str| {
+            existing
+                .iter()
+                .any(|affiliation| affiliation.eq_ignore_ascii_case(value))
+        };
         let allowed: Vec<&str> = AFFILIATIONS.into_iter().filter(has_value).collect();
         if allowed.is_empty() {
             return Err((ReleaseRule::NoSource, AFFILIATION.to_owned()));
         }
         allowed
             .into_iter()
-            .map(|item| self.add_scope(item))
+            .map(|affiliation| self.add_scope(affiliation))
             .collect()
     }
 

@@ -3,7 +3,7 @@
 use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
 use super::provider::RequestingSp;
-use crate::attribute_names::{is_same_attribute, is_scoped, short_name};
+use crate::attribute_names::{is_same_attribute, is_scoped, to_friendly_name};
 use castor_user::attributes::Attributes;
 
 /// Limits the withheld attributes in a summary, because metadata can request a thousand.
@@ -24,7 +24,7 @@ pub(super) fn summarize(
         } else {
             ReleaseRule::NotRequired
         };
-        ReleaseDecision::withheld(short_name(&entry.name), rule, "")
+        ReleaseDecision::withheld(to_friendly_name(&entry.name), rule, "")
     }));
     let reason = |(name, _): &(String, Vec<String>)| {
         let mut decisions = decisions.iter();

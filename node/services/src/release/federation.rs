@@ -8,7 +8,9 @@ use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 use super::MergeStrategy;
 use super::available::AvailableAttributes;
 use super::provider::{ENTITY_CATEGORY, ReleaseVerdict, RequestingSp};
-use crate::attribute_names::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same_attribute, short_name};
+use crate::attribute_names::{
+    PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same_attribute, to_friendly_name,
+};
 use castor_user::attributes::Attributes;
 
 /// The entity attribute with which a service asks for `subject-id` or `pairwise-id`.
@@ -263,7 +265,11 @@ impl FederationPolicy {
             self.request_permission(provider, verdict_for(EntityCategory::CodeOfConduct)),
         );
         let mut verdicts = AttributeVerdicts::new();
-        verdicts.extend(self.always.iter().map(|name| (short_name(name), baseline)));
+        verdicts.extend(
+            self.always
+                .iter()
+                .map(|name| (to_friendly_name(name), baseline)),
+        );
         verdicts.extend(
             request_permission
                 .iter()
@@ -332,8 +338,8 @@ impl FederationPolicy {
             }
         });
         let registrar = provider.find_registrar(&self.requested_from);
-        let by_registrar =
-            registrar.map(|entry| provider.allow_if_verified(ReleaseRule::RequiredFrom, entry));
+        let by_registrar = registrar
+            .map(|registrar| provider.allow_if_verified(ReleaseRule::RequiredFrom, registrar));
         best_verdict([by_category, by_registrar])
     }
 
@@ -346,8 +352,8 @@ impl FederationPolicy {
     ) -> AttributeVerdicts<'a> {
         let requested = provider.requested.iter();
         let verdicts = requested.map(|entry| {
-            let name = short_name(&entry.name);
-            let extra = self.requestable.iter().map(|entry| short_name(entry));
+            let name = to_friendly_name(&entry.name);
+            let extra = self.requestable.iter().map(|entry| to_friendly_name(entry));
             let mut requestable = DEFAULT_REQUESTABLE.iter().copied().chain(extra);
             let verdict = if !entry.is_required {
                 ReleaseVerdict::deny(ReleaseRule::NotRequired, "")

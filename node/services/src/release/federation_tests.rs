@@ -199,32 +199,33 @@ fn strictest_access_category_wins_and_others_are_additive() {
 #[test]
 fn disabled_strict_category_still_suppresses_broader_ones() {
     let policy = castor_policy(json!({ "categories": ["personalized"] }));
-    let service = SpFixture::new(policy, "anonymous personalized", "");
-    assert_eq!(service.names(), "");
-    assert_eq!(service.rules("mail"), [ReleaseRule::Stricter]);
+    let sp = SpFixture::new(policy, "anonymous personalized", "");
+    assert_eq!(sp.names(), "");
+    assert_eq!(sp.rules("mail"), [ReleaseRule::Stricter]);
 }
 
 #[test]
 fn misspelled_withheld_name_causes_warning() {
     for (name, warnings) in [("email", 1), ("mail", 0), ("subject-id", 0)] {
-        let service = SpFixture::new(castor_policy(json!({ "withheld": [name] })), "", "");
-        assert_eq!(service.parse().1.warnings.len(), warnings, "{name}");
+        let sp = SpFixture::new(castor_policy(json!({ "withheld": [name] })), "", "");
+        assert_eq!(sp.parse().1.warnings.len(), warnings, "{name}");
     }
 }
 
 #[test]
 fn dry_run_without_metadata_denies_access() {
-    let service = default_sp("personalized", "");
-    let snapshot = crate::registry::RegistrySnapshot::new(vec![service.parse().0.unwrap()]);
+    let sp = default_sp("personalized", "");
+    let snapshot = crate::registry::RegistrySnapshot::new(vec![sp.parse().0.unwrap()]);
     let user = crate::dry_run::DryRunUser {
         name: "ada".to_owned(),
-        account: Some((service.user, "file")),
+        account: Some((sp.user, "file")),
         address: None,
         factors: Config::defaults().unwrap().factors,
     };
     let no_metadata = castor_api::saml::SamlPreview::default();
-    let found = crate::dry_run::for_sp(&snapshot, ENTITY_ID, no_metadata, Some(user), WallMs::ZERO);
-    let result = found.user.unwrap();
+    let outcome =
+        crate::dry_run::for_sp(&snapshot, ENTITY_ID, no_metadata, Some(user), WallMs::ZERO);
+    let result = outcome.user.unwrap();
     assert!(result.denial.is_some() && result.released.is_none());
 }
 
@@ -242,17 +243,12 @@ fn sp_receives_only_requested_values() {
             (["urn:x", "urn:y"], &[]),
         ] {
             let twice = format!("{NAME} {NAME}");
-            let service = SpFixture::new(policy.clone(), "code-of-conduct", &twice);
-            let mut service = service.with_attribute(NAME, "urn:a urn:b urn:c");
-            for (entry, values) in service
-                .metadata
-                .requested_attributes
-                .iter_mut()
-                .zip(requested)
-            {
+            let sp = SpFixture::new(policy.clone(), "code-of-conduct", &twice);
+            let mut sp = sp.with_attribute(NAME, "urn:a urn:b urn:c");
+            for (entry, values) in sp.metadata.requested_attributes.iter_mut().zip(requested) {
                 entry.values = values.split_whitespace().map(str::to_owned).collect();
             }
-            let released = service.released();
+            let released = sp.released();
             let values = attributes::get(&released.attributes, NAME);
             assert_eq!(values.unwrap_or_default(), expected, "{policy}");
             let mut rules = released.decisions.iter().map(|entry| entry.rule);
@@ -266,14 +262,14 @@ fn sp_receives_only_requested_values() {
 
 #[test]
 fn categories_do_not_release_mfa_attributes() {
-    let service = default_sp("anonymous", "").with_attribute("authnContextClass", "mfa-gauth");
-    assert_eq!(service.names(), ANONYMOUS);
+    let sp = default_sp("anonymous", "").with_attribute("authnContextClass", "mfa-gauth");
+    assert_eq!(sp.names(), ANONYMOUS);
 }
 
 #[test]
 fn releasing_user_names_to_federation_causes_warning() {
     let persistent = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
-    let plain = json!({ "@class": "DefaultRegisteredServiceUsernameProvider" });
+    let default_provider = json!({ "@class": "DefaultRegisteredServiceUsernameProvider" });
     for (policy, format, message) in [
         (
             castor_policy(json!({})),
@@ -291,13 +287,15 @@ fn releasing_user_names_to_federation_causes_warning() {
             "can get the user name",
         ),
     ] {
-        let mut service = SpFixture::new(policy, "", "");
-        assert_eq!(service.parse().1.warnings.len(), 0);
-        service.definition["usernameAttributeProvider"] = plain.clone();
-        service.definition["requiredNameIdFormat"] = format;
-        let warnings = service.parse().1.warnings;
+        let mut sp = SpFixture::new(policy, "", "");
+        assert_eq!(sp.parse().1.warnings.len(), 0);
+        sp.definition["usernameAttributeProvider"] = default_provider.clone();
+        sp.definition["requiredNameIdFormat"] = format;
+        let warnings = sp.parse().1.warnings;
         assert!(
-            warnings.iter().any(|entry| entry.message.contains(message)),
+            warnings
+                .iter()
+                .any(|warning| warning.message.contains(message)),
             "{warnings:?}"
         );
     }
@@ -357,13 +355,13 @@ fn sp_receives_required_and_requestable_attributes() {
         ("", vec![ReleaseRule::NotGranted])
     );
     let policy = json!({ "requestedFrom": [REGISTRAR], "requestable": ["employeeNumber"], "withheld": ["urn:oid:2.5.4.4"] });
-    let mut home = SpFixture::new(castor_policy(policy), "", requested);
+    let mut registered_sp = SpFixture::new(castor_policy(policy), "", requested);
     assert_eq!(
-        (&*home.names(), home.rules("sn")),
+        (&*registered_sp.names(), registered_sp.rules("sn")),
         ("employeeNumber givenName", vec![ReleaseRule::Withheld])
     );
-    home.metadata.registrar = Some(format!("{REGISTRAR}other"));
-    assert_eq!(home.names(), "");
+    registered_sp.metadata.registrar = Some(format!("{REGISTRAR}other"));
+    assert_eq!(registered_sp.names(), "");
 }
 
 #[test]
@@ -566,22 +564,32 @@ fn ordinary_policies_release_no_computed_attributes() {
 
 #[test]
 fn apereo_policies_release_their_bundles() {
-    let plain = |class, categories| SpFixture::new(apereo_policy(class, json!({})), categories, "");
-    assert_eq!(plain("AnonymousAccess", "anonymous").names(), ANONYMOUS);
+    let sp_with_policy =
+        |class, categories| SpFixture::new(apereo_policy(class, json!({})), categories, "");
     assert_eq!(
-        plain("PseudonymousAccess", "pseudonymous").names(),
+        sp_with_policy("AnonymousAccess", "anonymous").names(),
+        ANONYMOUS
+    );
+    assert_eq!(
+        sp_with_policy("PseudonymousAccess", "pseudonymous").names(),
         format!("eduPersonAssurance {ANONYMOUS}")
     );
     assert_eq!(
-        plain("PersonalizedAccess", "personalized")
+        sp_with_policy("PersonalizedAccess", "personalized")
             .released()
             .attributes
             .len(),
         7
     );
-    assert_eq!(plain("PersonalizedAccess", "anonymous").names(), "");
-    assert_eq!(plain("InCommonRS", "research-and-scholarship").names(), "");
-    let incommon = plain("InCommonRS", "").with_entity_attribute(
+    assert_eq!(
+        sp_with_policy("PersonalizedAccess", "anonymous").names(),
+        ""
+    );
+    assert_eq!(
+        sp_with_policy("InCommonRS", "research-and-scholarship").names(),
+        ""
+    );
+    let incommon = sp_with_policy("InCommonRS", "").with_entity_attribute(
         ENTITY_CATEGORY,
         "http://id.incommon.org/category/research-and-scholarship",
     );

@@ -27,7 +27,7 @@ pub use username::{
     PersistentIdGenerator, PseudonymEncoding, UsernameCase, UsernameProvider, UsernameSource,
 };
 
-use super::attribute_names::{attribute_urn, is_same_attribute, short_name};
+use super::attribute_names::{attribute_urn, is_same_attribute, to_friendly_name};
 use super::key::ServicePublicKey;
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
@@ -201,8 +201,8 @@ impl AttributeSelection {
             }
             Self::Linked(map) => {
                 for (name, sources) in map {
-                    let mut found = sources.iter().filter_map(|source| values(source));
-                    if let Some(values) = found.find(|values| !values.is_empty()) {
+                    let mut matching = sources.iter().filter_map(|source| values(source));
+                    if let Some(values) = matching.find(|values| !values.is_empty()) {
                         attributes::set(&mut selected, name.clone(), values);
                     }
                 }
@@ -218,11 +218,11 @@ impl AttributeSelection {
             Self::Extracted(rules) => {
                 for rule in rules {
                     let values = values(&rule.attribute).unwrap_or_default();
-                    let found = values
+                    let matching = values
                         .iter()
                         .filter_map(|value| rule.apply(value))
                         .collect();
-                    attributes::set(&mut selected, rule.attribute.clone(), found);
+                    attributes::set(&mut selected, rule.attribute.clone(), matching);
                 }
             }
             Self::Pseudonym(name, id) => {
@@ -273,7 +273,7 @@ impl AttributeSelection {
             });
             if values.is_empty() {
                 decisions.push(ReleaseDecision::withheld(
-                    short_name(name),
+                    to_friendly_name(name),
                     ReleaseRule::NoRequestedValue,
                     "",
                 ));
@@ -289,7 +289,7 @@ impl AttributeSelection {
             Self::Linked(map) => {
                 let names = map.iter().map(|(name, _)| name);
                 names
-                    .filter(|name| attribute_urn(short_name(name)).is_some())
+                    .filter(|name| attribute_urn(to_friendly_name(name)).is_some())
                     .cloned()
                     .collect()
             }
@@ -363,7 +363,7 @@ impl ReleasePolicy {
         let expected = expected.iter().flatten();
         if !verdict.is_allowed {
             decisions.extend(expected.map(|name| {
-                ReleaseDecision::withheld(short_name(name), verdict.rule, verdict.detail)
+                ReleaseDecision::withheld(to_friendly_name(name), verdict.rule, verdict.detail)
             }));
             return Attributes::new();
         }
@@ -375,11 +375,9 @@ impl ReleasePolicy {
                     ReleaseDecision::released(name, verdict.rule, verdict.detail)
                 }));
             // The summary drops these entries for attributes that end up being released.
-            decisions.extend(
-                expected.map(|name| {
-                    ReleaseDecision::withheld(short_name(name), ReleaseRule::NoValue, "")
-                }),
-            );
+            decisions.extend(expected.map(|name| {
+                ReleaseDecision::withheld(to_friendly_name(name), ReleaseRule::NoValue, "")
+            }));
         }
         if let (Some(name), Some(user)) = (&self.principal_id_attribute, context.user)
             && attributes::get(&selected, name).is_none()
@@ -488,13 +486,13 @@ impl AttributeRelease {
 
     /// Returns the requester ids that affect the release, at most one per policy.
     pub fn relevant_requesters(&self, ids: &[&str]) -> Vec<String> {
-        let found = self.conditions().filter_map(|condition| match condition {
+        let matching = self.conditions().filter_map(|condition| match condition {
             SpCondition::Requester(pattern) => {
                 ids.iter().find(|id| pattern.matches(id) == Ok(true))
             }
             _ => None,
         });
-        found.map(|id| (*id).to_owned()).collect()
+        matching.map(|id| (*id).to_owned()).collect()
     }
 
     /// Applies the policies in order. Later ones also see what earlier ones released.
@@ -524,16 +522,16 @@ impl AttributeRelease {
             return username.resolve(context.principal, released, context.service, context.key);
         };
         // *Security*: the login hook must not choose the name, not even through an attribute that a policy renames.
-        let all = context.provider.map(|provider| {
+        let all_attributes = context.provider.map(|provider| {
             computed::compute_attributes(&account, provider, username.generator()).0
         });
-        let recipient = ReleaseContext {
+        let account_context = ReleaseContext {
             principal: &account,
             ..context
         };
         let (released, _) = self.apply(
-            &all.map_or_else(|| account.releasable_attributes(), Cow::Owned),
-            recipient,
+            &all_attributes.map_or_else(|| account.releasable_attributes(), Cow::Owned),
+            account_context,
         );
         username.resolve(&account, &released, context.service, context.key)
     }
@@ -556,9 +554,9 @@ impl AttributeRelease {
             user: None,
             provider: provider.filter(|_| depends_on_sp),
         };
-        let complete =
+        let compute_for =
             |provider| computed::compute_attributes(principal, provider, username.generator());
-        let computed = context.provider.map(complete);
+        let computed = context.provider.map(compute_for);
         let source = &match &computed {
             Some((all, _)) => Cow::Borrowed(all.as_slice()),
             None => principal.releasable_attributes(),

@@ -102,7 +102,7 @@ impl<'a> RequestingSp<'a> {
     /// Returns the SP's registrar if it is in `registrars`.
     pub(super) fn find_registrar(&self, registrars: &[String]) -> Option<&'a str> {
         let registrar = self.metadata.registrar.as_deref()?;
-        let is_listed = registrars.iter().any(|item| item == registrar);
+        let is_listed = registrars.iter().any(|candidate| candidate == registrar);
         is_listed.then_some(registrar)
     }
 }
@@ -140,14 +140,19 @@ impl SpCondition {
                 .accepts(entity_id)
                 .then_some(ReleaseVerdict::UNCONDITIONAL),
             Self::EntityAttribute { entity_ids, .. }
-                if entity_ids.iter().any(|item| matches(item, entity_id)) =>
+                if entity_ids
+                    .iter()
+                    .any(|candidate| matches(candidate, entity_id)) =>
             {
                 Some(ReleaseVerdict::UNCONDITIONAL)
             }
             Self::EntityAttribute { name, values, .. } => {
                 let provider = provider?;
-                let has_value =
-                    |value: &String| provider.claimed_values(name).any(|item| item == value);
+                let has_value = |value: &String| {
+                    provider
+                        .claimed_values(name)
+                        .any(|candidate| candidate == value)
+                };
                 let (rule, claim) = match name.as_str() {
                     ENTITY_CATEGORY => (ReleaseRule::Category, values.first()?),
                     _ => (ReleaseRule::EntityAttribute, name),
@@ -165,7 +170,7 @@ impl SpCondition {
                 let requester = provider?
                     .requesters
                     .iter()
-                    .find(|item| matches(pattern, item));
+                    .find(|candidate| matches(pattern, candidate));
                 Some(ReleaseVerdict::allow(ReleaseRule::Requester, requester?))
             }
         }

@@ -250,29 +250,29 @@ fn pseudonyms_match_shibboleth() {
     let mut principal = test_user();
     principal.name = UserName::from_stored("grudkin");
     let url = "https://shibboleth.irbmanager.com/";
-    let user = |service: &RegisteredService, principal: &User, url: &str| {
+    let pseudonym = |service: &RegisteredService, principal: &User, url: &str| {
         service.release(principal, url).unwrap().user
     };
     assert_eq!(
-        user(&service, &principal, url),
+        pseudonym(&service, &principal, url),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
     assert_ne!(
-        user(&service, &principal, URL),
+        pseudonym(&service, &principal, URL),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
     let by_attribute = valid_service(&generator(
         "\"salt\": \"thisisasalt\", \"attribute\": \"uid\"",
     ));
     assert_eq!(
-        user(&by_attribute, &principal, url),
+        pseudonym(&by_attribute, &principal, url),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
     principal.name = UserName::from_stored("other");
     principal.attributes =
         SourceAttributes::from(vec![("UID".to_owned(), vec!["grudkin".to_owned()])]).into();
     assert_eq!(
-        user(&by_attribute, &principal, url),
+        pseudonym(&by_attribute, &principal, url),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
     assert!(

@@ -109,7 +109,7 @@ impl MfaManager {
         let (bypass, _) = self
             .read::<BypassCode>(&bypass_code_id(&record.user))
             .ok()?;
-        bypass.filter(|bypass| bypass.is_valid(record, self.tickets.date_now()))
+        bypass.filter(|bypass| bypass.is_valid(record, self.tickets.wall_now()))
     }
 
     /// Issues a bypass code, replacing any earlier one. With `needs_approval`, the code is issued
@@ -129,7 +129,7 @@ impl MfaManager {
         if record.factors().is_empty() {
             return Ok(BypassCodeOutcome::NoFactor);
         }
-        let (user, now) = (&record.user, self.tickets.date_now());
+        let (user, now) = (&record.user, self.tickets.wall_now());
         let code = RecoveryCode::new(&self.rng.bytes());
         let hash = code.hash(&self.recovery_key(user));
         let issue = |bypass: &mut BypassCode| {
@@ -182,7 +182,7 @@ impl MfaManager {
         user: &UserName,
         operator: &str,
     ) -> Result<bool, DocumentChangeError> {
-        let now = self.tickets.date_now();
+        let now = self.tickets.wall_now();
         let revoke = |bypass: &mut BypassCode| {
             let was_valid = bypass.hash.is_some() && now < bypass.until;
             *bypass = BypassCode::empty(&bypass.user);
@@ -205,8 +205,8 @@ impl MfaManager {
         let hash = RecoveryCode::parse(input)?.hash(&self.recovery_key(&record.user));
         self.active_bypass_code(record)
             .filter(|bypass| bypass.hash.as_ref() == Some(&hash))?;
-        let now = self.tickets.date_now();
-        let count = |bypass: &mut BypassCode| {
+        let now = self.tickets.wall_now();
+        let count_use = |bypass: &mut BypassCode| {
             if !bypass.is_valid(record, now) || bypass.hash.as_ref() != Some(&hash) {
                 return Err(());
             }
@@ -216,7 +216,10 @@ impl MfaManager {
         let (id, user) = (bypass_code_id(&record.user), &record.user);
         let empty = || BypassCode::empty(user);
         Some(
-            match self.update_document(id, user.as_str(), empty, count).await {
+            match self
+                .update_document(id, user.as_str(), empty, count_use)
+                .await
+            {
                 Ok(Ok(until)) => CodeVerification::BypassCode { until },
                 Ok(Err(())) => CodeVerification::Invalid,
                 Err(error) => {

@@ -22,20 +22,20 @@ impl MfaManager {
     ) -> FactorOutcome {
         let deciders = self.quorum_override.deciders();
         let key = self.recovery_key(record.name_for_hashing());
-        let recovery = record.find_recovery_code(input, &key);
-        let is_recovery = recovery.is_some();
+        let recovery_code = record.find_recovery_code(input, &key);
+        let is_recovery = recovery_code.is_some();
         let verification = self
-            .verify_throttled(record, input, recovery, attempt_id, &deciders)
+            .verify_throttled(record, input, recovery_code, attempt_id, &deciders)
             .await;
-        let code = Factor::Totp.names().label;
+        let totp_label = Factor::Totp.names().label;
         let kind = match verification {
             CodeVerification::BypassCode { .. } => BYPASS_CODE,
             // A user with an enrollment code has no other factor.
             _ if record.enrollment_code.is_some() => ENROLLMENT_CODE,
             // *Security*: the metric must not reveal whether a throttled code was correct.
-            CodeVerification::Throttled(_) => code,
+            CodeVerification::Throttled(_) => totp_label,
             _ if is_recovery => RECOVERY,
-            _ => code,
+            _ => totp_label,
         };
         self.count_verification(kind, verification);
         let audit_note = (verification == CodeVerification::Valid
@@ -57,7 +57,7 @@ impl MfaManager {
         &self,
         record: &MfaRecord,
         input: &str,
-        recovery: Option<CodeHash>,
+        recovery_code: Option<CodeHash>,
         attempt_id: &str,
         deciders: &AcceptorSet,
     ) -> CodeVerification {
@@ -70,8 +70,8 @@ impl MfaManager {
             return CodeVerification::Unavailable;
         }
         let key = self.recovery_key(record.name_for_hashing());
-        let verification = match recovery {
-            _ if record.matches_enrollment_code(input, &key, self.tickets.date_now()) => {
+        let verification = match recovery_code {
+            _ if record.matches_enrollment_code(input, &key, self.tickets.wall_now()) => {
                 CodeVerification::EnrollmentCode
             }
             Some(code) => self.consume_recovery_code(record, code, attempt_id).await,

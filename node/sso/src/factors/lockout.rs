@@ -93,7 +93,7 @@ impl MfaManager {
     /// Returns whether this node should warn the user about invalid codes. It returns true at most
     /// once an hour in the whole cluster.
     pub(super) async fn claim_failure_warning(&self, user: &UserName) -> bool {
-        let now = self.tickets.date_now();
+        let now = self.tickets.wall_now();
         let is_due = |attempts: &FailedAttempts| {
             attempts.wrong_codes >= WARNING_THRESHOLD
                 && attempts.warned_at.saturating_add(WARNING_INTERVAL_MS) <= now

@@ -206,12 +206,12 @@ mod tests {
     fn all_series_are_initialized() {
         let registry = Registry::new();
         let metrics = MfaMetrics::register(&registry).unwrap();
-        let series = || {
+        let count_series = || {
             let families = registry.gather();
-            let all = families.iter().map(|family| family.get_metric().len());
-            all.sum::<usize>()
+            let counts = families.iter().map(|family| family.get_metric().len());
+            counts.sum::<usize>()
         };
-        let before = series();
+        let before = count_series();
         for verification in [
             CodeVerification::Valid,
             CodeVerification::EnrollmentCode,
@@ -238,6 +238,6 @@ mod tests {
         ] {
             metrics.count_update(result);
         }
-        assert_eq!(series(), before);
+        assert_eq!(count_series(), before);
     }
 }

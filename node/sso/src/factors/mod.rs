@@ -71,7 +71,7 @@ pub struct MfaManager {
     metrics: MfaMetrics,
     mail: Option<Mailer>,
     renumbering_cache: RenumberingCache,
-    handles: passkeys::SharedHandleIndex,
+    handle_index: passkeys::SharedHandleIndex,
     /// Limits the concurrent tasks that bind records to account ids.
     binding_permits: Arc<Semaphore>,
     duo_checks: Arc<DuoHealthChecks>,
@@ -166,7 +166,7 @@ impl MfaManager {
             metrics: MfaMetrics::register(metrics)?,
             mail: None,
             renumbering_cache: RenumberingCache::default(),
-            handles: passkeys::SharedHandleIndex::default(),
+            handle_index: passkeys::SharedHandleIndex::default(),
             binding_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_BINDINGS)),
             duo_checks: Arc::default(),
         })
@@ -241,9 +241,9 @@ impl MfaManager {
     ) -> Result<Result<T, E>, DocumentChangeError> {
         let apply = |record: &mut MfaRecord| {
             let is_by_user = author == user.as_str();
-            let is_free = record.user != *user && !record.is_in_use();
-            record.is_self_enrolled &= !is_free;
-            if is_by_user || is_free {
+            let can_reassign = record.user != *user && !record.is_in_use();
+            record.is_self_enrolled &= !can_reassign;
+            if is_by_user || can_reassign {
                 // Sessions are looked up by this name, and an operator may have spelled it
                 // differently.
                 user.clone_into(&mut record.user);
@@ -276,8 +276,8 @@ impl MfaManager {
     #[boxed]
     pub async fn revoke_trusted_browsers(&self, user: &UserName) {
         let revoke = |record: &mut MfaRecord| !std::mem::take(&mut record.browsers).is_empty();
-        let has_none = |record: MfaRecord| record.browsers.is_empty();
-        if !self.load_record(user).is_ok_and(has_none)
+        let has_no_browsers = |record: MfaRecord| record.browsers.is_empty();
+        if !self.load_record(user).is_ok_and(has_no_browsers)
             && let Err(error) = self.update(user, SYSTEM_AUTHOR, revoke).await
         {
             tracing::warn!(%error, "remembered browsers could not be forgotten");

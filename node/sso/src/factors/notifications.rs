@@ -21,26 +21,25 @@ impl MfaManager {
 
     /// Queues a notification. `event_id` must stay the same when the request is retried, possibly
     /// on another node.
-    pub fn notify(&self, notice: MfaNotification, event_id: &str) {
+    pub fn notify(&self, notification: MfaNotification, event_id: &str) {
         let Some(mail) = &self.mail else { return };
         let factors = self.clone();
-        let event_id = format!("mail {} {event_id}", notice.user);
+        let event_id = format!("mail {} {event_id}", notification.user);
         let should_send = async move {
-            let author = format!("{:032x}", u128::from_be_bytes(factors.rng.bytes()));
+            let claim_id = format!("{:032x}", u128::from_be_bytes(factors.rng.bytes()));
             // Without a quorum, a duplicate message is better than none.
-            factors.claim_once(event_id.as_bytes(), &author).await != SingleUseOutcome::Rejected
+            factors.claim_once(event_id.as_bytes(), &claim_id).await != SingleUseOutcome::Rejected
         };
-        mail.notify(notice, should_send);
+        mail.notify(notification, should_send);
     }
 
     /// Queues a warning about invalid codes, if one is due.
-    pub(crate) fn notify_failed_attempts(&self, notice: MfaNotification) {
+    pub(crate) fn notify_failed_attempts(&self, notification: MfaNotification) {
         let Some(mail) = &self.mail else { return };
-        let (factors, user) = (self.clone(), notice.user.clone());
-        mail.notify(
-            notice,
-            async move { factors.claim_failure_warning(&user).await },
-        );
+        let (factors, user) = (self.clone(), notification.user.clone());
+        mail.notify(notification, async move {
+            factors.claim_failure_warning(&user).await
+        });
     }
 
     /// Waits up to `timeout` for queued messages to be sent.

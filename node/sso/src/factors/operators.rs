@@ -121,7 +121,7 @@ impl MfaManager {
         needs_approval: bool,
         expected: Option<&str>,
     ) -> Result<MfaResetOutcome, DocumentChangeError> {
-        let now = self.tickets.date_now();
+        let now = self.tickets.wall_now();
         let code = RecoveryCode::new(&self.rng.bytes());
         let enrollment_code = EnrollmentCode {
             hash: code.hash(&self.recovery_key(user)),
@@ -177,12 +177,12 @@ impl MfaManager {
     ) -> Result<SkippedImports, DocumentChangeError> {
         let (mut changes, mut skipped) = (Vec::new(), SkippedImports::default());
         self.require_voters()?;
-        let mut unknown: Vec<_> = users
+        let mut missing_ids: Vec<_> = users
             .iter()
             .map(|imported| record_id(&imported.user))
             .collect();
-        unknown.retain(|id| self.documents.versions().read().latest(id).is_none());
-        self.documents.read_from_quorum(unknown).await?;
+        missing_ids.retain(|id| self.documents.versions().read().latest(id).is_none());
+        self.documents.read_from_quorum(missing_ids).await?;
         for imported in users {
             let (_, stamp) = self.read::<MfaRecord>(&record_id(&imported.user))?;
             if stamp.is_some() {

@@ -536,25 +536,25 @@ impl MfaManager {
         {
             return *is_renumbered;
         }
-        let (mut found, mut others) = (1, 1);
+        let (mut sampled, mut others) = (1, 1);
         for sample in self.sample_records(source, &record.user) {
             if let AccountId::Known(id) = sources.account_id_uncached(&sample.user).await {
-                found += 1;
+                sampled += 1;
                 others += usize::from(id != sample.owner);
             }
         }
-        let is_renumbered = others >= MIN_CHANGED_IDS && others * 5 > found;
+        let is_renumbered = others >= MIN_CHANGED_IDS && others * 5 > sampled;
         if is_renumbered {
             tracing::error!(
                 source,
                 others,
-                of = found,
+                of = sampled,
                 "the ids of many users have changed in this source, so their second factors are \
                  matched by user name: if they are the same users, run castor factors rebind; \
                  otherwise check person_id in authn.ldap"
             );
         }
-        if found == 1 {
+        if sampled == 1 {
             tracing::warn!(
                 source,
                 "the id of a user with a second factor has changed in this source, and no other \

@@ -81,7 +81,7 @@ impl MfaManager {
         if !self.documents.is_caught_up() {
             return Err(MfaReadError::NotReady);
         }
-        let mut index = Arc::clone(&self.handles.0).lock_owned().await;
+        let mut index = Arc::clone(&self.handle_index.0).lock_owned().await;
         let digest = self.documents.versions().read().digest();
         if index.digest != Some(digest) {
             let documents = self.documents.clone();
@@ -134,15 +134,15 @@ impl MfaManager {
     }
 
     /// Stores the time of use and the signature counter in the background.
-    pub fn record_passkey_use(&self, record: MfaRecord, proof: VerifiedCredential) {
+    pub fn record_passkey_use(&self, record: MfaRecord, verified: VerifiedCredential) {
         let Some(permit) = self.try_acquire_binding_permit() else {
             return;
         };
-        let (factors, now) = (self.clone(), self.tickets.date_now());
+        let (factors, now) = (self.clone(), self.tickets.wall_now());
         tokio::spawn(async move {
             let _permit = permit;
             let touch = |record: &mut MfaRecord| {
-                let key = record.key_mut(&proof.credential.id);
+                let key = record.key_mut(&verified.credential.id);
                 let key = key.filter(|key| {
                     key.last_used
                         .is_none_or(|last_used| last_used + LAST_USED_RESOLUTION_MS <= now)
@@ -156,7 +156,9 @@ impl MfaManager {
             {
                 tracing::warn!(%error, "the use of a passkey was not stored");
             }
-            factors.store_sign_count(&record, &proof.credential).await;
+            factors
+                .store_sign_count(&record, &verified.credential)
+                .await;
         });
     }
 

@@ -48,7 +48,7 @@ impl QuorumOverride {
         )?;
         registry.register(Box::new(accepted.clone()))?;
         let state = Self {
-            started_at: tickets.date_now(),
+            started_at: tickets.wall_now(),
             tickets,
             allowed_until: Arc::default(),
             attempts: Arc::default(),

@@ -164,19 +164,19 @@ impl MfaManager {
         self.require_voters()?;
         let mut ids: Vec<DocumentId> = tokens
             .iter()
-            .map(|new| token_document_id(&new.serial))
+            .map(|new_token| token_document_id(&new_token.serial))
             .collect();
         ids.retain(|id| self.documents.versions().read().latest(id).is_none());
         self.documents.read_from_quorum(ids).await?;
         let (mut changes, mut skipped) = (Vec::<DocumentChange>::new(), SkippedTokens::default());
-        for new in tokens {
-            let id = token_document_id(&new.serial);
-            let serial = new.serial.trim().to_owned();
+        for new_token in tokens {
+            let id = token_document_id(&new_token.serial);
+            let serial = new_token.serial.trim().to_owned();
             let (stored, stamp) = self.read::<StoredToken>(&id)?;
             let existing = stored.and_then(|stored| stored.token);
             let is_duplicate = changes.iter().any(|change| change.id == id);
             match existing {
-                Some(existing) if existing.has_same_parameters(&new.token) => {
+                Some(existing) if existing.has_same_parameters(&new_token.token) => {
                     skipped.existing.push(serial)
                 }
                 Some(_) => skipped.invalid.push(format!(
@@ -193,8 +193,8 @@ impl MfaManager {
                     let stored = StoredToken {
                         user: UserName::default(),
                         serial,
-                        token: Some(new.token),
-                        clock: TokenClock::with_drift(new.drift_steps),
+                        token: Some(new_token.token),
+                        clock: TokenClock::with_drift(new_token.drift_steps),
                         authenticator_id: String::new(),
                         used_by: String::new(),
                         used_at: WallMs::ZERO,
@@ -321,7 +321,7 @@ impl MfaManager {
         let authenticator = TotpAuthenticator::for_hardware_token(
             authenticator_id,
             &stored.serial,
-            self.tickets.date_now(),
+            self.tickets.wall_now(),
         );
         let add = |record: &mut MfaRecord| {
             if !record.is_protected() {
@@ -471,8 +471,8 @@ impl MfaManager {
         attempt_id: &str,
         deciders: &AcceptorSet,
     ) -> CodeVerification {
-        let date = self.tickets.date_now();
-        let now = clock::timestamp(date);
+        let now_ms = self.tickets.wall_now();
+        let now = clock::timestamp(now_ms);
         let stored = match self.read::<StoredToken>(&token_document_id(serial)) {
             Ok((Some(stored), _)) if stored.authenticator_id == authenticator_id => stored,
             Ok(_) => return CodeVerification::Invalid,
@@ -518,7 +518,7 @@ impl MfaManager {
                 .filter(|stored| stored.authenticator_id == authenticator_id);
             let stored = stored.ok_or(CodeVerification::Invalid)?;
             let verification = check(stored);
-            record_token_use(stored, verification, &attempt_id, date)
+            record_token_use(stored, verification, &attempt_id, now_ms)
         };
         match self
             .update_document(token_document_id(serial), SYSTEM_AUTHOR, || None, consume)

@@ -294,10 +294,10 @@ mod tests {
         let renderer = PageRenderer::build(&config.web, "/cas").unwrap();
         let notice = notification(MfaEvent::RecoveryCodeUsed { remaining: 3 }, "", &[]);
         let content = render(&renderer, &[], &config, &notice, WallMs::ZERO);
-        let zone = format_time(WallMs::ZERO, TimeZone::system());
+        let time = format_time(WallMs::ZERO, TimeZone::system());
         let expected = format!(
             "A recovery code was used for your account.\nCodes left: 3.\n\n\
-             Account: janeBcc: all\nTime: {zone}\n\
+             Account: janeBcc: all\nTime: {time}\n\
              IP address: 192.0.2.7\nBrowser: Firefox, Linux\n\n\
              If you did this or asked for it, you need not do anything.\n\
              If not, change your password at once, and tell the help desk.\n\n\
@@ -348,10 +348,10 @@ mod tests {
 
     #[test]
     fn user_language_takes_precedence_over_browser() {
-        let (none, german) = (config(&[]).mail, config(&["mail.language=de"]).mail);
+        let (unset, german) = (config(&[]).mail, config(&["mail.language=de"]).mail);
         let user_attributes = [("preferredlanguage", "fr-CH, fr;q=0.9")];
         for (settings, attributes, expected) in [
-            (&none, &[][..], "it"),
+            (&unset, &[][..], "it"),
             (&german, &[][..], "de it"),
             (&german, &user_attributes[..], "fr-ch fr de it"),
         ] {

@@ -217,7 +217,7 @@ impl Mailer {
             Ok(permit) => permit,
             Err(error) => return self.record_dropped(&notification, error),
         };
-        let (mailer, time_ms) = (self.clone(), inner.deps.tickets.date_now());
+        let (mailer, time_ms) = (self.clone(), inner.deps.tickets.wall_now());
         tokio::spawn(async move {
             if !should_send.await {
                 return;
@@ -256,7 +256,7 @@ impl Mailer {
             attributes: Vec::new(),
             origin: None,
         };
-        let message = self.compose(&notification, to, self.0.deps.tickets.date_now())?;
+        let message = self.compose(&notification, to, self.0.deps.tickets.wall_now())?;
         smtp::send(&config, message).await?;
         Ok(server.to_string())
     }
@@ -338,7 +338,7 @@ impl Mailer {
     async fn deliver(&self, message: &Message) -> Result<(), SendMailError> {
         let inner = &self.0;
         let mut retry_delays = inner.retry_delays.iter();
-        let mut may_repeat = true;
+        let mut may_retry_unconfirmed = true;
         loop {
             let attempt = async {
                 let _permit = inner.connections.acquire().await;
@@ -354,7 +354,7 @@ impl Mailer {
                 // Retry only once, so that the user gets at most two copies.
                 Err(error)
                     if error.kind == SendFailureKind::Unconfirmed
-                        && std::mem::take(&mut may_repeat) =>
+                        && std::mem::take(&mut may_retry_unconfirmed) =>
                 {
                     error
                 }

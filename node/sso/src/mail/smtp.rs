@@ -136,15 +136,15 @@ async fn send_data(
     timeout: Duration,
 ) -> Result<(), SendMailError> {
     let bytes = message.formatted();
-    let unconfirmed = |reason: String| SendMailError {
+    let unconfirmed_error = |reason: String| SendMailError {
         message: format!("it may have accepted the mail: {reason}"),
         kind: SendFailureKind::Unconfirmed,
     };
     match tokio::time::timeout(timeout, connection.message(&bytes)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) if error.status().is_some() => Err(error.into()),
-        Ok(Err(error)) => Err(unconfirmed(error.to_string())),
-        Err(_) => Err(unconfirmed("it has not answered in time".to_owned())),
+        Ok(Err(error)) => Err(unconfirmed_error(error.to_string())),
+        Err(_) => Err(unconfirmed_error("it has not answered in time".to_owned())),
     }
 }
 

@@ -23,7 +23,7 @@ pub async fn get(
     Extension(client): Extension<ClientInfo>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
-    request: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     let renderer = sso.web.renderer();
     let mut response = Response::new(Body::empty());
@@ -33,7 +33,7 @@ pub async fn get(
     };
     let etag = format!("\"{}\"", asset.digest);
     let is_current = query.as_deref().and_then(|q| q.strip_prefix("v=")) == Some(&asset.digest);
-    if matches_etag(&request, &etag) {
+    if matches_etag(&request_headers, &etag) {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     } else {
         *response.body_mut() = Body::from(asset.content.clone());
@@ -59,9 +59,12 @@ pub async fn get(
 }
 
 /// Returns whether `If-None-Match` lists the entity tag.
-pub(crate) fn matches_etag(request: &HeaderMap, etag: &str) -> bool {
-    request.get_all(header::IF_NONE_MATCH).iter().any(|value| {
-        let tags = value.to_str().unwrap_or_default();
-        tags.split(',').any(|candidate| candidate.trim() == etag)
-    })
+pub(crate) fn matches_etag(request_headers: &HeaderMap, etag: &str) -> bool {
+    request_headers
+        .get_all(header::IF_NONE_MATCH)
+        .iter()
+        .any(|value| {
+            let tags = value.to_str().unwrap_or_default();
+            tags.split(',').any(|candidate| candidate.trim() == etag)
+        })
 }

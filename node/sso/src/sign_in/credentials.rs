@@ -26,7 +26,7 @@ pub(crate) enum CredentialResult {
         /// Name of the handler that accepted them.
         handler: &'static str,
         /// A warning that the password expires soon.
-        notice: Option<ExpiryWarning>,
+        expiry_warning: Option<ExpiryWarning>,
         start: LoginStart,
     },
     /// No handler accepts the credentials, or they are malformed.
@@ -122,7 +122,7 @@ async fn authenticate(
             CredentialResult::Accepted {
                 principal,
                 handler,
-                notice: expiry_warning,
+                expiry_warning,
                 start,
             }
         }
@@ -269,19 +269,24 @@ async fn record_refusal(
 pub(super) async fn change_password(
     context: &RequestContext<'_>,
     username: &str,
-    old: &str,
-    new: &Zeroizing<String>,
+    old_password: &str,
+    new_password: &Zeroizing<String>,
 ) -> Result<PasswordChangeOutcome, Throttled> {
-    let parsed = PasswordCredential::from_input(username, old, &context.sso.config.load().authn);
+    let parsed =
+        PasswordCredential::from_input(username, old_password, &context.sso.config.load().authn);
     let Ok(credential) = parsed else {
         return Ok(PasswordChangeOutcome::Rejected);
     };
-    if let Some(violation) = find_password_violation(old, new) {
+    if let Some(violation) = find_password_violation(old_password, new_password) {
         return Ok(PasswordChangeOutcome::PolicyViolation(violation));
     }
     let username = credential.username();
     let attempt = check_throttle(context, username, None).await?;
-    let outcome = context.sso.authn.change_password(&credential, new).await;
+    let outcome = context
+        .sso
+        .authn
+        .change_password(&credential, new_password)
+        .await;
     match outcome {
         PasswordChangeOutcome::Changed => {
             context.sso.throttle.remember_name(username);
@@ -322,7 +327,7 @@ async fn check_throttle(
     let result = context
         .sso
         .throttle
-        .begin_login_attempt(username, context.client.client.address);
+        .begin_login_attempt(username, context.client.remote.address);
     if let Err(throttled) = &result {
         let audit_name = context.sso.throttle.loggable_name(username).await;
         let (limit, seconds) = (throttled.scope.as_str(), throttled.seconds);
@@ -339,7 +344,7 @@ async fn check_throttle(
 }
 
 /// Returns the account state that the login page displays.
-pub(super) fn account_state(rejection: AuthnRejection) -> AccountProblem {
+pub(super) fn to_account_problem(rejection: AuthnRejection) -> AccountProblem {
     match rejection {
         AuthnRejection::PasswordExpired => AccountProblem::PasswordExpired,
         AuthnRejection::MustChange => AccountProblem::MustChange,
@@ -376,14 +381,14 @@ pub(super) fn audit_reason(rejection: AuthnRejection) -> RefusalReason {
 }
 
 /// Applies the checks of a new password that need no authentication source.
-fn find_password_violation(old: &str, new: &str) -> Option<PasswordViolation> {
-    if new.is_empty() {
+fn find_password_violation(old_password: &str, new_password: &str) -> Option<PasswordViolation> {
+    if new_password.is_empty() {
         Some(PasswordViolation::TooShort)
-    } else if new.len() > MAX_PASSWORD_BYTES {
+    } else if new_password.len() > MAX_PASSWORD_BYTES {
         Some(PasswordViolation::TooLong)
-    } else if new == old {
+    } else if new_password == old_password {
         Some(PasswordViolation::UsedBefore)
-    } else if new.chars().any(char::is_control) {
+    } else if new_password.chars().any(char::is_control) {
         Some(PasswordViolation::TooSimple)
     } else {
         None

@@ -84,7 +84,7 @@ fn build_notification(
         user: user.to_owned(),
         attributes: attributes.to_vec(),
         origin: Some(NotificationOrigin {
-            address: context.client.client.address,
+            address: context.client.remote.address,
             user_agent: user_agent
                 .unwrap_or_default()
                 .chars()

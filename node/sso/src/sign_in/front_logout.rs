@@ -89,9 +89,9 @@ async fn start_logout_chain(
     // redirects.
     let accept = context.headers.get(http::header::ACCEPT);
     let wants_html = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
-    let receipt = std::mem::take(&mut outcome.confirmation);
+    let confirmation = std::mem::take(&mut outcome.confirmation);
     let mut chain = FrontChannelLogout {
-        confirmed: receipt
+        confirmed: confirmation
             .is_confirmed(wants_html && destination.is_none())
             .await,
         destination,
@@ -100,10 +100,10 @@ async fn start_logout_chain(
         upstream: outcome.upstream.clone(),
         ..FrontChannelLogout::default()
     };
-    for notice in std::mem::take(&mut outcome.front) {
-        match notice.task {
-            Some(task) => chain.remaining.push((notice.name, task)),
-            None => outcome.front.push(notice),
+    for request in std::mem::take(&mut outcome.front) {
+        match request.task {
+            Some(task) => chain.remaining.push((request.name, task)),
+            None => outcome.front.push(request),
         }
     }
     let is_finished = chain.remaining.is_empty() && chain.destination.is_none();
@@ -161,7 +161,7 @@ async fn resume_logout_chain(
     };
     let state = match state {
         Ok(state) => state,
-        Err(_) if context.retry() == RetryMode::ByProxy => {
+        Err(_) if context.retry_mode() == RetryMode::ByProxy => {
             return context.error(ErrorPageKind::NotReady);
         }
         // The session has ended, but the list of the remaining services is on a node that is down.

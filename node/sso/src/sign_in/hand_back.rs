@@ -21,7 +21,7 @@ use prometheus::{IntCounter, Registry};
 use castor_cluster::tickets::RetryMode;
 use castor_util::boxed;
 
-const HEADER: &str = "castor-hand-back";
+const HAND_BACK_HEADER: &str = "castor-hand-back";
 pub(super) const DEFER_HEADER: &str = "castor-defer";
 /// How long a node remembers what happened to a request.
 const NOTE_TTL: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ enum RequestNote {
 
 /// Returns the status with which a request may be handed back.
 pub(super) fn requested_status(headers: &HeaderMap) -> Option<StatusCode> {
-    match headers.get(HEADER)?.as_bytes() {
+    match headers.get(HAND_BACK_HEADER)?.as_bytes() {
         b"404" => Some(StatusCode::NOT_FOUND),
         b"503" => Some(StatusCode::SERVICE_UNAVAILABLE),
         _ => None,

@@ -37,7 +37,7 @@ pub(super) fn upstream_context<'c>(
     context: &'c RequestContext<'_>,
     config: &'c Config,
 ) -> UpstreamContext<'c> {
-    UpstreamContext::new(&context.sso.outbound, base_url(config), context.date())
+    UpstreamContext::new(&context.sso.outbound, base_url(config), context.wall_now())
 }
 
 /// Returns `http.public_url`, which is always set if there are external IdPs.

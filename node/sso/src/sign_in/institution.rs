@@ -35,15 +35,17 @@ pub fn saml_metadata(context: &RequestContext<'_>, xml: Vec<u8>) -> Response {
 }
 
 /// Builds the institution's part of the metadata from the configuration.
-pub fn institution(config: &Config) -> LocalIdpMetadata {
+pub fn institution_metadata(config: &Config) -> LocalIdpMetadata {
     let federation = &config.federation;
     let texts = |texts: &Option<TextByLanguage>| texts.as_ref().map(|texts| texts.0.clone());
     let title = || LocalizedStrings::from([("en".to_owned(), config.web.title.clone())]);
     let display_names = texts(&federation.name).unwrap_or_else(title);
     let languages: Vec<&str> = display_names.keys().map(String::as_str).collect();
-    let pages = |pages: &Option<LocalizedUrl>| Some(pages.as_ref()?.by_language(&languages));
+    let localized_urls = |localized_urls: &Option<LocalizedUrl>| {
+        Some(localized_urls.as_ref()?.by_language(&languages))
+    };
     let name_and_url =
-        texts(&federation.organization.name).zip(pages(&federation.organization.url));
+        texts(&federation.organization.name).zip(localized_urls(&federation.organization.url));
     let logos = federation
         .logos
         .iter()
@@ -55,8 +57,8 @@ pub fn institution(config: &Config) -> LocalIdpMetadata {
     let sirtfi = SIRTFI.iter().take(federation.sirtfi.into());
     LocalIdpMetadata {
         descriptions: texts(&federation.description).unwrap_or_default(),
-        information_urls: pages(&federation.information_url).unwrap_or_default(),
-        privacy_urls: pages(&federation.privacy_url).unwrap_or_default(),
+        information_urls: localized_urls(&federation.information_url).unwrap_or_default(),
+        privacy_urls: localized_urls(&federation.privacy_url).unwrap_or_default(),
         logos: logos.collect(),
         categories: federation
             .categories

@@ -53,7 +53,7 @@ pub async fn log_out(
 ) -> Response {
     let cookie = context.read_session_cookie();
     // Only a node that has the session knows its user and its services.
-    if context.retry() == RetryMode::ByProxy
+    if context.retry_mode() == RetryMode::ByProxy
         && let Some(id) = cookie.id_for_logout()
         && matches!(
             context.sso.tickets.find_session(id).await,
@@ -95,7 +95,7 @@ pub async fn end_session(
         return Ok(LogoutOutcome::default());
     };
     let found = context.sso.tickets.find_session(id).await;
-    let is_unplaced = matches!(found, SessionLookup::NotFound | SessionLookup::Undecided);
+    let may_exist_elsewhere = matches!(found, SessionLookup::NotFound | SessionLookup::Undecided);
     let principal = match found {
         SessionLookup::Live(session) | SessionLookup::Idle(session) => Some(session.tgt.principal),
         SessionLookup::Ended | SessionLookup::NotFound | SessionLookup::Undecided => None,
@@ -122,7 +122,7 @@ pub async fn end_session(
     {
         end_sibling_sessions(context, login.family_alias(id.key())).await;
     }
-    let partial = (ended.existed || is_unplaced) && ended.unacknowledged > 0;
+    let partial = (ended.existed || may_exist_elsewhere) && ended.unacknowledged > 0;
     let end = SessionEnd {
         principal: principal.clone(),
         visited: ended.visited,
@@ -144,7 +144,7 @@ pub async fn end_session(
         partial,
         has_undelivered: browser.has_undelivered,
         confirmation: browser.confirmation,
-        front: browser.front,
+        front: browser.front_channel,
         ..LogoutOutcome::default()
     };
     if let Some(user) = principal.filter(|_| initiator == LogoutInitiator::Browser) {
@@ -183,11 +183,11 @@ pub fn confirm_logout(context: &RequestContext<'_>, query: Option<&str>) -> Resp
         [] => format!("{}{LOGOUT}", context.sso.prefix()),
         pairs => format!("{}{LOGOUT}?{}", context.sso.prefix(), pairs.join("&")),
     };
-    let needs = CspOptions {
+    let csp = CspOptions {
         any_form_action: true,
         ..CspOptions::default()
     };
-    let mut response = context.page(StatusCode::OK, &Page::ConfirmLogout { action }, &needs);
+    let mut response = context.page(StatusCode::OK, &Page::ConfirmLogout { action }, &csp);
     set_cookie(&mut response, cookie);
     response
 }

@@ -307,7 +307,7 @@ pub async fn take_state(
     claimant: &str,
 ) -> Result<Option<Tst>, TicketError> {
     match context.sso.tickets.take_state(id, claimant).await {
-        Err(TicketError::Unavailable) if context.retry() != RetryMode::ByProxy => Ok(None),
+        Err(TicketError::Unavailable) if context.retry_mode() != RetryMode::ByProxy => Ok(None),
         result => result,
     }
 }

@@ -50,14 +50,16 @@ fn classify_invalid_code(
     input: SubmittedFactor<'_>,
 ) -> FactorFailure {
     // Bypass codes and recovery codes have the same format.
-    let is_long = RecoveryCode::parse(input.text).is_some();
+    let has_recovery_format = RecoveryCode::parse(input.text).is_some();
     let may_be_bypass_code =
         || record.recovery.is_empty() || factors.active_bypass_code(record).is_some();
     match input.field {
         FactorField::BypassCode => FactorFailure::InvalidBypassCode,
         FactorField::Recovery => FactorFailure::InvalidRecoveryCode,
-        FactorField::Code if is_long && may_be_bypass_code() => FactorFailure::InvalidBypassCode,
-        FactorField::Code if is_long => FactorFailure::InvalidRecoveryCode,
+        FactorField::Code if has_recovery_format && may_be_bypass_code() => {
+            FactorFailure::InvalidBypassCode
+        }
+        FactorField::Code if has_recovery_format => FactorFailure::InvalidRecoveryCode,
         FactorField::Code if record.has_only_tokens() => FactorFailure::InvalidTokenCode,
         FactorField::Code => FactorFailure::InvalidCode,
     }

@@ -48,7 +48,7 @@ pub struct PathRewritten;
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
     /// The originating client behind any trusted proxies.
-    pub client: RemoteClient,
+    pub remote: RemoteClient,
     /// The request id, from a trusted proxy or random. The claim id is derived from it.
     pub request_id: String,
     /// When the request arrived.
@@ -86,7 +86,7 @@ impl ClientInfo {
         let config = sso.config.load();
         let http = &config.http;
         let header = http.request_id_header.as_ref().map(|h| &h.0);
-        let client =
+        let remote =
             client_ip::resolve_client(connection, request.headers(), &http.trusted_proxies, header);
         let random_id = || {
             let mut digits = vec![0; 32];
@@ -94,10 +94,10 @@ impl ClientInfo {
             let _ = hex::encode_to_slice(sso.rng.bytes::<16>(), &mut digits);
             String::from_utf8(digits).unwrap_or_default()
         };
-        let request_id = client.request_id.clone().unwrap_or_else(random_id);
+        let request_id = remote.request_id.clone().unwrap_or_else(random_id);
         Self {
-            https: client.https || http.public_url.is_some(),
-            client,
+            https: remote.https || http.public_url.is_some(),
+            remote,
             request_id,
             started,
             arrived_at: sso.tickets.now(),
@@ -162,7 +162,7 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
         };
         let hand_back = hand_back::requested_status(request.headers());
         // Only this function reads the proxy's copy of the id, so taking it saves an allocation.
-        let proxy_id = client.client.request_id.take();
+        let proxy_id = client.remote.request_id.take();
         let hand_back = hand_back.map(|status| {
             (
                 status,
@@ -410,13 +410,13 @@ impl RequestContext<'_> {
     }
 
     /// Renders a page.
-    pub fn page(&self, status: StatusCode, page: &Page, needs: &CspOptions) -> Response {
+    pub fn page(&self, status: StatusCode, page: &Page, csp: &CspOptions) -> Response {
         let theme = self.client.theme.get().map(String::as_str);
         let renderer = self.sso.web.renderer();
         let html = renderer.render_themed(page, &self.languages(), theme);
         let mut response = Response::new(Body::from(html));
         *response.status_mut() = status;
-        headers::add_page_headers(response.headers_mut(), needs, self.client.https);
+        headers::add_page_headers(response.headers_mut(), csp, self.client.https);
         response
     }
 
@@ -460,21 +460,21 @@ impl RequestContext<'_> {
     /// disabled.
     pub fn auto_post_page(
         &self,
-        to: &str,
+        url: &str,
         service: &str,
         fields: Vec<(String, String)>,
     ) -> Response {
-        let needs = CspOptions {
+        let csp = CspOptions {
             any_form_action: true,
             script: true,
             ..CspOptions::default()
         };
         let page = Page::Post {
-            action: to.to_owned(),
+            action: url.to_owned(),
             service: service.to_owned(),
             fields,
         };
-        self.page(StatusCode::OK, &page, &needs)
+        self.page(StatusCode::OK, &page, &csp)
     }
 
     /// Returns a redirect that is never cached.
@@ -491,7 +491,7 @@ impl RequestContext<'_> {
     }
 
     /// Returns whether the proxy retries on another node if this one responds with 503.
-    pub fn retry(&self) -> RetryMode {
+    pub fn retry_mode(&self) -> RetryMode {
         hand_back::retry_mode(self.headers)
     }
 
@@ -505,7 +505,7 @@ impl RequestContext<'_> {
 
     /// Returns whether the client's address is in one of the networks.
     pub(super) fn is_from_network(&self, networks: &[Cidr]) -> bool {
-        let address = self.client.client.address;
+        let address = self.client.remote.address;
         address.is_some_and(|address| networks.iter().any(|network| network.contains(address)))
     }
 
@@ -518,7 +518,7 @@ impl RequestContext<'_> {
     /// Returns the address or browser to which session cookies are pinned, if any.
     pub fn cookie_pin(&self) -> Option<String> {
         let pins = self.sso.cookie_pins();
-        pins.compute(self.client.client.address, self.headers)
+        pins.compute(self.client.remote.address, self.headers)
     }
 
     /// Checks whether a form comes from Castor's own page. If the browser's headers do not confirm
@@ -529,7 +529,7 @@ impl RequestContext<'_> {
         match origin::check_form(
             self.headers,
             public_host.as_deref(),
-            self.client.client.https,
+            self.client.remote.https,
         ) {
             FormOrigin::Foreign if !origin::is_insecure(self.headers) && has_proof() => {
                 FormOrigin::Own
@@ -542,33 +542,33 @@ impl RequestContext<'_> {
     pub fn access_request(&self) -> AccessRequest<'_> {
         AccessRequest {
             now: self.arrival_date(),
-            address: self.client.client.address,
+            address: self.client.remote.address,
             headers: self.headers,
         }
     }
 
     /// Returns the wall-clock time at which the request arrived.
     pub fn arrival_date(&self) -> WallMs {
-        self.sso.tickets.date(self.client.arrived_at)
+        self.sso.tickets.to_wall_time(self.client.arrived_at)
     }
 
     /// Returns the current wall-clock time.
-    pub fn date(&self) -> Timestamp {
-        clock::timestamp(self.sso.tickets.date_now())
+    pub fn wall_now(&self) -> Timestamp {
+        clock::timestamp(self.sso.tickets.wall_now())
     }
 
     /// Records an audit event.
-    pub fn audit(&self, action: AuditAction, who: Option<&str>, what: impl Into<String>) {
+    pub fn audit(&self, action: AuditAction, user: Option<&str>, what: impl Into<String>) {
         self.sso
             .audit
-            .record(&self.audit_event(action, who, what.into()));
+            .record(&self.audit_event(action, user, what.into()));
     }
 
     /// Records a refusal with the details that the help desk needs.
     pub fn audit_refusal(
         &self,
         action: AuditAction,
-        who: Option<&str>,
+        user: Option<&str>,
         what: impl Into<String>,
         details: RefusalDetails,
     ) {
@@ -576,19 +576,19 @@ impl RequestContext<'_> {
             return;
         }
         self.log_reference();
-        let event = self.audit_event(action, who, what.into());
+        let event = self.audit_event(action, user, what.into());
         self.sso.audit.record_refusal(&event, details);
     }
 
     /// Records a SAML response with the decisions on its attribute release.
     pub fn audit_release(
         &self,
-        who: &str,
+        user: &str,
         entity_id: &str,
         decisions: Vec<castor_api::decisions::ReleaseDecision>,
     ) {
         let what = format!("SAML response for {entity_id}");
-        let event = self.audit_event(AuditAction::SamlResponseCreated, Some(who), what);
+        let event = self.audit_event(AuditAction::SamlResponseCreated, Some(user), what);
         if decisions.is_empty() {
             self.sso.audit.record(&event)
         } else {
@@ -598,12 +598,12 @@ impl RequestContext<'_> {
         }
     }
 
-    fn audit_event(&self, action: AuditAction, who: Option<&str>, what: String) -> AuditEvent {
+    fn audit_event(&self, action: AuditAction, user: Option<&str>, what: String) -> AuditEvent {
         AuditEvent {
             action,
-            who: who.map(str::to_owned),
+            who: user.map(str::to_owned),
             what,
-            client: self.client.client.address,
+            client: self.client.remote.address,
             request: Some(self.client.request_id.clone()),
         }
     }

@@ -181,7 +181,7 @@ pub fn notice_display_name(context: &RequestContext<'_>, service: &str) -> Optio
 ///
 /// # Errors
 /// Returns the refusal, which has already been audited.
-pub fn check_open(
+pub fn check_service_access(
     context: &RequestContext<'_>,
     address: &str,
     service: &RegisteredService,

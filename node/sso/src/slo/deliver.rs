@@ -53,7 +53,7 @@ pub(super) struct LogoutJob {
     /// Services whose requests cannot be built yet.
     deferred: Vec<DeferredRecipient>,
     delivered: usize,
-    front: usize,
+    front_channel_count: usize,
     /// Whether a browser carries the front-channel requests.
     has_browser: bool,
     failed: Vec<UndeliveredLogout>,
@@ -106,7 +106,7 @@ impl SloShared {
             .logout_request_id(&end.key, &recipient.ticket);
         render(&CasLogoutRequest {
             id: &id,
-            now: clock::timestamp(self.deps.tickets.date_now()),
+            now: clock::timestamp(self.deps.tickets.wall_now()),
             user: recipient.user.as_deref(),
             ticket: &recipient.ticket,
         })
@@ -118,7 +118,7 @@ impl SloShared {
             let request = OutboundRequest {
                 purpose: CallPurpose::Logout,
                 target: CallTarget::parse(&recipient.url)?,
-                scope: recipient.reach,
+                scope: recipient.scope,
                 allow_http: true,
                 body: Some(body),
                 // The response body of a CAS service is irrelevant.
@@ -203,7 +203,7 @@ impl LogoutJob {
             remaining: plan.back,
             deferred: plan.deferred,
             delivered: 0,
-            front: plan.front.len(),
+            front_channel_count: plan.front.len(),
             has_browser,
             failed: plan
                 .unreachable
@@ -251,7 +251,7 @@ impl LogoutJob {
         late.retain(|(key, visit)| !is_known(key, visit.stamp));
         let plan = self.shared.plan(&self.end, &late);
         self.end.visited.extend(late);
-        (self.delivered, self.front) = (0, 0);
+        (self.delivered, self.front_channel_count) = (0, 0);
         self.failed.clear();
         self.add_plan(plan);
     }
@@ -272,7 +272,7 @@ impl LogoutJob {
     }
 
     /// Tries again to build the deferred requests.
-    fn rebuild_deferred(&mut self, is_last: bool) {
+    fn rebuild_deferred(&mut self, is_last_attempt: bool) {
         let deferred = std::mem::take(&mut self.deferred);
         if deferred.is_empty() {
             return;
@@ -280,7 +280,7 @@ impl LogoutJob {
         let visits = deferred.into_iter().map(|entry| entry.visit).collect();
         let plan = self.shared.plan(&self.end, &visits);
         self.add_plan(plan);
-        if is_last {
+        if is_last_attempt {
             for entry in std::mem::take(&mut self.deferred) {
                 self.shared.deps.metrics.count("back", "failed");
                 self.give_up(UndeliveredLogout::from_deferred(&entry));
@@ -296,7 +296,7 @@ impl LogoutJob {
             application = failure.name,
             url = mask_tickets(&failure.url),
             why = failure.reason,
-            session = self.end.masked,
+            session = self.end.masked_id,
             "an application could not be told of a logout"
         );
         self.failed.push(failure);
@@ -323,7 +323,7 @@ impl LogoutJob {
     }
 
     /// Sends all remaining requests concurrently. The outbound client limits their number.
-    async fn attempt(&mut self, is_last: bool) {
+    async fn attempt(&mut self, is_last_attempt: bool) {
         let shared = Arc::clone(&self.shared);
         let _permit = shared.active.acquire().await;
         let mut calls = JoinSet::new();
@@ -357,7 +357,7 @@ impl LogoutJob {
                         .push(UndeliveredLogout::from_recipient(&recipient, &reason));
                     self.settled.push((recipient.key, recipient.stamp));
                 }
-                DeliveryOutcome::TransientFailure if !is_last => {
+                DeliveryOutcome::TransientFailure if !is_last_attempt => {
                     count("retried");
                     self.remaining.push(recipient);
                 }
@@ -395,11 +395,11 @@ impl LogoutJob {
     }
 
     fn audit(&self) {
-        let (delivered, front) = (self.delivered, self.front);
+        let (delivered, front) = (self.delivered, self.front_channel_count);
         if delivered + front + self.failed.len() == 0 {
             return;
         }
-        let mut summary = format!("{}: {delivered} told", self.end.masked);
+        let mut summary = format!("{}: {delivered} told", self.end.masked_id);
         if front > 0 {
             let delivery = if self.has_browser {
                 "by the browser"

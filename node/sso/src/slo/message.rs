@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn front_channel_urls_carry_the_request_in_the_zlib_format() {
         let message = message("mlee7", "ST-5-x-node1");
-        for (url, before, after) in [
+        for (url, prefix, suffix) in [
             ("https://a.edu/x", "https://a.edu/x?callback=castor&", ""),
             (
                 "https://a.edu/x?y=1#z",
@@ -190,7 +190,7 @@ mod tests {
         ] {
             let front = message.front_channel_url(url);
             assert!(
-                front.starts_with(before) && front.ends_with(after),
+                front.starts_with(prefix) && front.ends_with(suffix),
                 "{front}"
             );
             assert!(front.contains("&_=1795195860123"), "{front}");

@@ -97,7 +97,7 @@ pub struct SessionEnd {
     /// The key of the session in the replicas.
     pub key: TicketKey,
     /// The masked ticket id, for the audit log.
-    pub masked: String,
+    pub masked_id: String,
     /// If `None`, logout requests contain no user name.
     pub principal: Option<User>,
     /// The visited services.
@@ -139,7 +139,7 @@ pub enum LogoutChannel {
     /// This node posts the request.
     Back {
         /// The networks that the request may reach.
-        reach: NetworkScope,
+        scope: NetworkScope,
         /// The body of the request.
         body: PostBody,
         /// A front-channel request to use if the node may not call the URL.
@@ -170,7 +170,7 @@ pub struct LogoutVisit<'a> {
     /// The service definition.
     pub service: &'a Arc<RegisteredService>,
     /// The session's record of the visit.
-    pub usage: &'a ServiceUse,
+    pub service_use: &'a ServiceUse,
     /// The key of the session in the replicas.
     pub session: &'a TicketKey,
     /// The user's name at the service.
@@ -216,7 +216,7 @@ pub struct FrontChannelRequest {
 #[derive(Debug, Default)]
 pub struct BrowserLogout {
     /// The logout requests that the browser has to send.
-    pub front: Vec<FrontChannelRequest>,
+    pub front_channel: Vec<FrontChannelRequest>,
     /// Whether some services cannot be notified.
     pub has_undelivered: bool,
     /// Whether all services confirm the logout, apart from those that the browser navigates to.
@@ -294,9 +294,9 @@ impl SloShared {
             services, tickets, ..
         } = &self.deps;
         let principal = end.principal.as_ref();
-        LogoutPlan::new(services, principal, visited, |service, usage| {
+        LogoutPlan::new(services, principal, visited, |service, service_use| {
             let is_requester = |requester: &String| {
-                let rest = usage.url.strip_prefix(requester.as_str());
+                let rest = service_use.url.strip_prefix(requester.as_str());
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('#'))
             };
             if end.requester.as_ref().is_some_and(is_requester) {
@@ -305,11 +305,11 @@ impl SloShared {
             let unknown = || NoLogoutMessage::Unavailable("the user is not known".to_owned());
             let visit = LogoutVisit {
                 service,
-                usage,
+                service_use,
                 session: &end.key,
                 user: UserView::name_only(service, principal.ok_or_else(unknown)?),
-                id: tickets.logout_request_id(&end.key, &usage.ticket),
-                now: clock::timestamp(tickets.date_now()),
+                id: tickets.logout_request_id(&end.key, &service_use.ticket),
+                now: clock::timestamp(tickets.wall_now()),
             };
             let mut builders = self.deps.builders.iter();
             let builder = builders.find(|builder| builder.supports(service));
@@ -334,7 +334,7 @@ impl SloShared {
             };
             let allowed = async {
                 match CallTarget::parse(&recipient.url) {
-                    Ok(target) => self.deps.outbound.allows(&target, recipient.reach).await,
+                    Ok(target) => self.deps.outbound.allows(&target, recipient.scope).await,
                     Err(_) => false,
                 }
             };
@@ -383,9 +383,9 @@ impl SingleLogout {
     pub async fn notify_with_browser(&self, end: SessionEnd) -> BrowserLogout {
         let shared = &self.shared;
         let Some(permit) = self.try_reserve(&end) else {
-            let needs_none = end.visited.is_empty() && !end.partial;
+            let has_no_recipients = end.visited.is_empty() && !end.partial;
             return BrowserLogout {
-                confirmation: if needs_none {
+                confirmation: if has_no_recipients {
                     LogoutConfirmation::NotNeeded
                 } else {
                     LogoutConfirmation::Never
@@ -398,7 +398,7 @@ impl SingleLogout {
         let is_list_complete = !end.partial && end.visited.len() < MAX_VISITED_SERVICES;
         let (sender, receiver) = oneshot::channel();
         let browser = BrowserLogout {
-            front: shared.front_channel_requests(&end, &plan),
+            front_channel: shared.front_channel_requests(&end, &plan),
             has_undelivered: plan.has_undelivered,
             confirmation: if !plan.can_be_confirmed() || !is_list_complete {
                 LogoutConfirmation::Never
@@ -438,7 +438,7 @@ impl SingleLogout {
             // Log reference: tickets/slo-queue | Many sessions ended at once, or services are slow | Raise `outbound.max_concurrent`, and
             // look for a service that hangs
             tracing::warn!(
-                session = end.masked,
+                session = end.masked_id,
                 "the applications of a session are not told of its end: too many sessions are waiting"
             );
         }
@@ -481,7 +481,7 @@ impl From<PendingLogout> for SessionEnd {
     fn from(pending: PendingLogout) -> Self {
         Self {
             key: pending.key,
-            masked: pending.masked_id,
+            masked_id: pending.masked_id,
             principal: pending.principal,
             visited: pending.visited,
             partial: false,

@@ -26,7 +26,7 @@ pub(super) struct LogoutRecipient {
     /// The user's name at the service.
     pub(super) user: Option<String>,
     pub(super) url: String,
-    pub(super) reach: NetworkScope,
+    pub(super) scope: NetworkScope,
     /// The name of the service.
     pub(super) name: String,
     /// `None` for a CAS service.
@@ -71,39 +71,42 @@ impl LogoutPlan {
         build: impl Fn(&Arc<RegisteredService>, &ServiceUse) -> Result<LogoutMessage, NoLogoutMessage>,
     ) -> Self {
         let mut plan = Self::default();
-        for (key, usage) in visited {
-            let service = registry.find_visited(*key, usage);
+        for (key, service_use) in visited {
+            let service = registry.find_visited(*key, service_use);
             let service = service.filter(|service| service.access.is_enabled());
             let logout_type = service.as_ref().map(|service| service.logout_type);
             if matches!(logout_type, Some(LogoutType::None) | None) {
-                plan.has_opted_out |= !usage.url.starts_with(BUILT_IN_SCHEME);
-                plan.skipped.push((*key, usage.stamp));
+                plan.has_opted_out |= !service_use.url.starts_with(BUILT_IN_SCHEME);
+                plan.skipped.push((*key, service_use.stamp));
                 continue;
             }
             let Some(service) = service else { continue };
             if service.saml.is_some() || service.oidc.is_some() {
-                let message = build(&service, usage);
-                plan.add_message(*key, usage, &service, message);
+                let message = build(&service, service_use);
+                plan.add_message(*key, service_use, &service, message);
                 continue;
             }
             let user = principal.and_then(|principal| {
-                let url = strip_jsessionid(&usage.url);
+                let url = strip_jsessionid(&service_use.url);
                 service
                     .release(principal, &url)
                     .map(|released| released.user)
             });
-            let recipient = |url: &str, reach| LogoutRecipient {
+            let recipient = |url: &str, scope| LogoutRecipient {
                 key: *key,
-                stamp: usage.stamp,
-                ticket: usage.ticket.clone(),
+                stamp: service_use.stamp,
+                ticket: service_use.ticket.clone(),
                 user: user.clone(),
                 url: url.to_owned(),
-                reach,
+                scope,
                 name: service.name.clone(),
                 message: None,
             };
             let recipients = if service.logout_urls.is_empty() {
-                vec![recipient(&usage.url, reach(&service, &usage.url))]
+                vec![recipient(
+                    &service_use.url,
+                    network_scope(&service, &service_use.url),
+                )]
             } else {
                 // The definition names these URLs itself, so they may lead into private networks.
                 let urls = service.logout_urls.iter();
@@ -141,7 +144,7 @@ impl LogoutPlan {
     fn add_message(
         &mut self,
         key: ServiceKey,
-        usage: &ServiceUse,
+        service_use: &ServiceUse,
         service: &RegisteredService,
         message: Result<LogoutMessage, NoLogoutMessage>,
     ) {
@@ -157,31 +160,31 @@ impl LogoutPlan {
                 | NoLogoutMessage::NotNeeded
                 | NoLogoutMessage::NoEndpoint,
             ) => {
-                self.skipped.push((key, usage.stamp));
+                self.skipped.push((key, service_use.stamp));
                 return;
             }
             Err(NoLogoutMessage::Unavailable(reason)) => {
                 self.deferred.push(DeferredRecipient {
-                    visit: (key, usage.clone()),
+                    visit: (key, service_use.clone()),
                     name: service.name.clone(),
                     reason,
                 });
                 return;
             }
         };
-        let (list, reach) = match message.channel {
-            LogoutChannel::Back { reach, .. } => (&mut self.back, reach),
+        let (list, scope) = match message.channel {
+            LogoutChannel::Back { scope, .. } => (&mut self.back, scope),
             LogoutChannel::Redirect(_) | LogoutChannel::Frame => {
                 (&mut self.front, NetworkScope::Public)
             }
         };
         list.push(LogoutRecipient {
             key,
-            stamp: usage.stamp,
-            ticket: usage.ticket.clone(),
+            stamp: service_use.stamp,
+            ticket: service_use.ticket.clone(),
             user: None,
             url: message.url.clone(),
-            reach,
+            scope,
             name: service.name.clone(),
             message: Some(message),
         });
@@ -189,7 +192,7 @@ impl LogoutPlan {
 }
 
 /// Returns the networks that a request to the service URL may reach.
-fn reach(service: &RegisteredService, url: &str) -> NetworkScope {
+fn network_scope(service: &RegisteredService, url: &str) -> NetworkScope {
     if service.pins_host(&strip_jsessionid(url)) {
         NetworkScope::AllowPrivate
     } else {
@@ -214,18 +217,18 @@ mod tests {
     }
 
     fn visit(id: i64, url: &str) -> (ServiceKey, ServiceUse) {
-        let usage = ServiceUse {
+        let service_use = ServiceUse {
             stamp: TicketTime::from_millis(7),
             ticket: format!("ST-{id}-abc"),
             url: url.to_owned(),
         };
-        (ServiceKey::new(id, url), usage)
+        (ServiceKey::new(id, url), service_use)
     }
 
     fn targets(recipients: &[LogoutRecipient]) -> Vec<(&str, NetworkScope)> {
         recipients
             .iter()
-            .map(|r| (r.url.as_str(), r.reach))
+            .map(|r| (r.url.as_str(), r.scope))
             .collect()
     }
 

@@ -62,7 +62,7 @@ pub(super) fn format_list(failures: &[UndeliveredLogout]) -> String {
 fn redact_url(url: &str) -> String {
     let url = strip_jsessionid(url);
     match Url::parse(&url) {
-        Some(url) => url.root() + url.path(),
+        Some(url) => url.raw_origin() + url.path(),
         None => url.get(..path_end(&url)).unwrap_or_default().to_owned(),
     }
 }

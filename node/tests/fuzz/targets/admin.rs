@@ -55,14 +55,14 @@ pub fn admin(bytes: &[u8]) {
     };
     let mut lines = rest.splitn(3, |byte| *byte == b'\n');
     let mut line = || lines.next().unwrap_or_default();
-    let (head, bearer, form) = (line(), line(), line());
+    let (head, bearer, body) = (line(), line(), line());
     let Some((method, target)) = std::str::from_utf8(head)
         .ok()
         .and_then(|h| h.split_once(' '))
     else {
         return;
     };
-    let (via_socket, has_valid_token, json) = (flags & 1 == 0, flags & 2 == 0, flags & 4 != 0);
+    let (via_socket, has_valid_token, is_json) = (flags & 1 == 0, flags & 2 == 0, flags & 4 != 0);
     let token = format!("Bearer {TOKEN}");
     let bearer = if has_valid_token {
         token.as_bytes()
@@ -74,9 +74,9 @@ pub fn admin(bytes: &[u8]) {
         .method(method)
         .uri(target)
         .header(header::AUTHORIZATION, bearer)
-        .header(header::CONTENT_TYPE, if json { JSON } else { FORM })
+        .header(header::CONTENT_TYPE, if is_json { JSON } else { FORM })
         .extension(peer(via_socket))
-        .body(Full::new(Bytes::copy_from_slice(form)));
+        .body(Full::new(Bytes::copy_from_slice(body)));
     let Ok(request) = request else {
         return;
     };
@@ -97,7 +97,7 @@ pub fn admin(bytes: &[u8]) {
         // An audit response may contain all recent events, each with text from earlier requests.
         let is_audit = request.uri().path().starts_with("/cas/actuator/audit");
         let max_bytes = 64 * bytes.len() + if is_audit { 32 << 20 } else { 1 << 20 };
-        let (status, response) = super::within(max_bytes, || {
+        let (status, response) = super::with_memory_limit(max_bytes, || {
             fixture.runtime.block_on(async { handler(request).await })
         });
         fixture.check_response(kind, is_authorized, status, &response);
@@ -121,10 +121,10 @@ impl RequestKind {
         if path.starts_with("/admin/") {
             return Self::Admin;
         }
-        let first = path
+        let endpoint = path
             .strip_prefix("/cas/actuator/")
             .and_then(|rest| rest.split('/').next());
-        match first {
+        match endpoint {
             None | Some("" | "health" | "info" | "prometheus" | "statistics") => Self::Public,
             Some(name) => Self::Protected {
                 ends_sessions: name == "ssoSessions" && request.method() == "DELETE",
@@ -191,11 +191,13 @@ impl AdminFixture {
             common::start_node(&preflight, &MemoryNet::default(), false, |_| {})
         };
         let Assembly {
-            shared, routers, ..
+            components,
+            routers,
+            ..
         } = assembly;
         let mut fixture = Self {
             runtime,
-            handle: shared.handle,
+            handle: components.handle,
             socket: box_handler(routers.admin),
             ops: box_handler(routers.ops),
             sessions: Vec::new(),

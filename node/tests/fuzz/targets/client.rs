@@ -39,7 +39,7 @@ pub fn client(bytes: &[u8]) {
     let untrusted: IpAddr = "192.0.2.1".parse().expect("valid IP address");
     for peer in [None, Some(proxy), Some(untrusted)] {
         let connection = PeerConnection { peer, tls: false };
-        let client = super::within(max_bytes, || {
+        let client = super::with_memory_limit(max_bytes, || {
             client_ip::resolve_client(connection, &headers, &trusted, Some(&id_header))
         });
         if peer == Some(untrusted) {

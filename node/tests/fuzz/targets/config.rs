@@ -12,8 +12,10 @@ const FILE: &str = "/nowhere/castor.toml";
 static SECRET_FILE_SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     let secret = keys.filter(|key| key.secret);
-    let last = |key: String| key.rsplit('.').next().map(|name| format!("{name}_file"));
-    secret.filter_map(|key| last(key.key)).collect()
+    let file_setting_name = |key: String| key.rsplit('.').next().map(|name| format!("{name}_file"));
+    secret
+        .filter_map(|key| file_setting_name(key.key))
+        .collect()
 });
 
 /// The input is the file's text, followed by NUL-separated variables (`CASTOR_…=value`) and `--set`
@@ -39,7 +41,7 @@ pub fn config(bytes: &[u8]) {
         set: set.into_iter().map(str::to_owned).collect(),
     };
     let max_bytes = 512 * bytes.len() + (1 << 20);
-    match super::within(max_bytes, || load_text(&sources, file)) {
+    match super::with_memory_limit(max_bytes, || load_text(&sources, file)) {
         Ok(loaded) => check_round_trip(&loaded),
         Err(error) => {
             let problems: Vec<&str> = error.problems.iter().map(|problem| &*problem.0).collect();
@@ -91,9 +93,9 @@ fn check_message(problem: &str, lines: usize) {
 /// Checks that the resulting configuration, written as a file, gives the same configuration again.
 fn check_round_trip(loaded: &LoadedConfig) {
     let mut text = String::new();
-    for item in &loaded.resolved {
-        if let Some(value) = &item.value {
-            text.push_str(&format!("{} = {value}\n", item.key));
+    for setting in &loaded.resolved {
+        if let Some(value) = &setting.value {
+            text.push_str(&format!("{} = {value}\n", setting.key));
         }
     }
     let sources = ConfigSources {
@@ -101,12 +103,15 @@ fn check_round_trip(loaded: &LoadedConfig) {
         ..ConfigSources::default()
     };
     let reloaded = load_text(&sources, &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    for (item, other) in loaded.resolved.iter().zip(&reloaded.resolved) {
-        assert_eq!((&item.key, &item.value), (&other.key, &other.value));
+    for (setting, reloaded_setting) in loaded.resolved.iter().zip(&reloaded.resolved) {
+        assert_eq!(
+            (&setting.key, &setting.value),
+            (&reloaded_setting.key, &reloaded_setting.value)
+        );
         assert!(
-            !item.secret || item.value.is_none() || {
-                let rendered = reference::render_effective(std::slice::from_ref(item));
-                rendered.starts_with(&format!("{} = ***  # ", item.key))
+            !setting.secret || setting.value.is_none() || {
+                let rendered = reference::render_effective(std::slice::from_ref(setting));
+                rendered.starts_with(&format!("{} = ***  # ", setting.key))
             }
         );
     }

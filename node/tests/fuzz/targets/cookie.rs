@@ -17,7 +17,7 @@ pub fn cookie(bytes: &[u8]) {
         }
     }
     let max_bytes = 16 * bytes.len() + 16_384;
-    let cookie = super::within(max_bytes, || cookies::read(&headers, &ring, None));
+    let cookie = super::with_memory_limit(max_bytes, || cookies::read(&headers, &ring, None));
     assert!(
         !matches!(cookie, SessionCookie::Session { .. }),
         "a forged cookie was accepted"

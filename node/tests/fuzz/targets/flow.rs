@@ -13,14 +13,16 @@ pub fn flow(bytes: &[u8]) {
     let ring = super::test_key_ring();
     let max_bytes = 8 * bytes.len() + 16_384;
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let opened = super::within(max_bytes, || FlowState::open(text, &ring, NOW, u64::MAX));
+        let opened =
+            super::with_memory_limit(max_bytes, || FlowState::open(text, &ring, NOW, u64::MAX));
         assert!(opened.is_err(), "a forged flow was accepted");
     }
     let sealed = SealedValue::seal(&ring, KeyPurpose::LoginFlow, b"execution", [1; 24], bytes);
     let Ok(sealed) = sealed.map(|sealed| sealed.to_text()) else {
         return;
     };
-    let Ok(state) = super::within(max_bytes, || FlowState::open(&sealed, &ring, NOW, u64::MAX))
+    let Ok(state) =
+        super::with_memory_limit(max_bytes, || FlowState::open(&sealed, &ring, NOW, u64::MAX))
     else {
         return;
     };

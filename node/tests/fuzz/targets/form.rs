@@ -6,13 +6,14 @@ use castor_web::multipart;
 /// The input is a query string or a request body.
 pub fn form(bytes: &[u8]) {
     // The multipart boundary is short enough for the fuzzer to guess.
-    let plain = multipart::to_urlencoded(
+    let urlencoded = multipart::to_urlencoded(
         Some("multipart/form-data; boundary=x"),
         bytes.to_vec().into(),
     );
-    assert!(plain.len() <= 3 * bytes.len());
-    let _ = Form::parse(&plain);
-    let Ok(form) = super::within(16 * bytes.len() + 16_384, || Form::parse(bytes)) else {
+    assert!(urlencoded.len() <= 3 * bytes.len());
+    let _ = Form::parse(&urlencoded);
+    let Ok(form) = super::with_memory_limit(16 * bytes.len() + 16_384, || Form::parse(bytes))
+    else {
         return;
     };
     for name in [

@@ -30,6 +30,6 @@ pub fn gossip(bytes: &[u8]) {
     // The content is held twice while it is assembled. In the library's representation, the
     // smallest change (9 bytes) takes up to 16 times its wire size.
     let max_bytes = 18 * MAX_CONTENT_BYTES + 16 * bytes.len();
-    let message = super::within(max_bytes, || decode(bytes, local_node));
+    let message = super::with_memory_limit(max_bytes, || decode(bytes, local_node));
     assert!(message.is_none() || bytes.len() <= MAX_GOSSIP_BYTES);
 }

@@ -6,7 +6,7 @@ use castor_web::language::{LanguagePreferences, LocaleTag, locale_from_query};
 pub fn language(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (query, header) = text.split_once('\n').unwrap_or((&text, ""));
-    let tags = super::within(64 * 1024, || {
+    let tags = super::with_memory_limit(64 * 1024, || {
         let locale = locale_from_query(query);
         let preferences = LanguagePreferences {
             locale: locale.as_ref(),

@@ -36,7 +36,7 @@ pub use flow::flow;
 pub use form::form;
 pub use gossip::gossip;
 pub use language::language;
-pub use memory::{Target, within};
+pub use memory::{Target, with_memory_limit};
 pub use pattern::pattern;
 pub use saml_message::saml_message;
 pub use saml_metadata::saml_metadata;

@@ -14,21 +14,22 @@ pub fn pattern(bytes: &[u8]) {
         .split_once('\n')
         .unwrap_or((text, "https://a.example.edu/"));
     let compile =
-        |extent| super::within(MAX_MEMORY_BYTES, || Pattern::compile(source, extent, true));
-    let (full, part) = (compile(MatchMode::Full), compile(MatchMode::Partial));
+        |mode| super::with_memory_limit(MAX_MEMORY_BYTES, || Pattern::compile(source, mode, true));
+    let (full, partial) = (compile(MatchMode::Full), compile(MatchMode::Partial));
     if source.len() > MAX_PATTERN_BYTES {
-        assert!(full.is_err() && part.is_err());
+        assert!(full.is_err() && partial.is_err());
     }
     if !is_balanced(source) {
         assert!(
-            full.is_err() && part.is_err(),
+            full.is_err() && partial.is_err(),
             "unbalanced brackets must be rejected, as in Java"
         );
     }
-    let matches = |pattern: &Pattern| super::within(MAX_MEMORY_BYTES, || pattern.matches(url));
+    let matches =
+        |pattern: &Pattern| super::with_memory_limit(MAX_MEMORY_BYTES, || pattern.matches(url));
     if let Ok(pattern) = &full
         && matches(pattern) == Ok(true)
-        && super::within(MAX_MEMORY_BYTES, || pattern.pins_host(url))
+        && super::with_memory_limit(MAX_MEMORY_BYTES, || pattern.pins_host(url))
         && let Some(other) = with_unknown_host(url)
         && !source.contains("nobody")
     {
@@ -39,9 +40,9 @@ pub fn pattern(bytes: &[u8]) {
         );
     }
     let full = full.as_ref().map(matches);
-    let part = part.as_ref().map(matches);
-    if let (Ok(Ok(true)), Ok(Ok(part))) = (full, part) {
-        assert!(part, "a full match implies a partial match");
+    let partial = partial.as_ref().map(matches);
+    if let (Ok(Ok(true)), Ok(Ok(partial))) = (full, partial) {
+        assert!(partial, "a full match implies a partial match");
     }
 }
 
@@ -77,10 +78,10 @@ fn with_unknown_host(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, after) = rest.split_at(end);
-    let host = match authority.find(']') {
+    let host_end = match authority.find(']') {
         Some(bracket) if authority.starts_with('[') => bracket + 1,
         _ => authority.find(':').unwrap_or(authority.len()),
     };
-    let port = &authority[host..];
+    let port = &authority[host_end..];
     Some(format!("{scheme}://nobody.invalid{port}{after}"))
 }

@@ -19,7 +19,7 @@ static KEYS: LazyLock<[SamlCredential; 1]> = LazyLock::new(|| {
 /// The input is the XML of one message.
 pub fn saml_message(bytes: &[u8]) {
     let max_bytes = 64 * bytes.len() + 65_536;
-    let Ok(root) = super::within(max_bytes, || parse(bytes, &XmlLimits::MESSAGE)) else {
+    let Ok(root) = super::with_memory_limit(max_bytes, || parse(bytes, &XmlLimits::MESSAGE)) else {
         return;
     };
     let text = canonicalize(&root, &[], None);

@@ -13,21 +13,23 @@ pub fn saml_metadata(bytes: &[u8]) {
         ignore_expiry: false,
     };
     let max_bytes = 64 * bytes.len() + 262_144;
-    let providers = super::within(max_bytes, || {
+    let providers = super::with_memory_limit(max_bytes, || {
         parse_identity_providers(bytes, None, trust.now)
     });
     for provider in providers.unwrap_or_default() {
         assert!(!provider.signing.is_empty() && !provider.sso_services.is_empty());
         assert!(provider.has_scopes() || !provider.owns_scope("example.org"));
     }
-    let Ok(metadata) = super::within(max_bytes, || parse_metadata(bytes, &trust, |_| true)) else {
+    let Ok(metadata) =
+        super::with_memory_limit(max_bytes, || parse_metadata(bytes, &trust, |_| true))
+    else {
         return;
     };
     for (id, provider) in metadata.entities {
         let Ok(provider) = provider else { continue };
         assert_eq!(provider.entity_id, id);
-        if let Ok(consumer) = provider.select_acs(RequestedAcs::default()) {
-            assert!(consumer.location.starts_with("http"), "{consumer:?}");
+        if let Ok(acs) = provider.select_acs(RequestedAcs::default()) {
+            assert!(acs.location.starts_with("http"), "{acs:?}");
         }
     }
     let signed = TrustPolicy {

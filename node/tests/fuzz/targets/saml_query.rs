@@ -10,7 +10,7 @@ pub fn saml_query(bytes: &[u8]) {
         return;
     };
     let max_bytes = 16 * bytes.len() + 4 * XmlLimits::MESSAGE.max_bytes;
-    if let Ok(received) = super::within(max_bytes, || decode(query)) {
+    if let Ok(received) = super::with_memory_limit(max_bytes, || decode(query)) {
         assert!(received.message.len() <= XmlLimits::MESSAGE.max_bytes);
         if let Some(signature) = received.signature {
             assert!(

@@ -4,7 +4,7 @@ use castor_cas::saml_request::{MAX_REQUEST_BYTES, parse};
 
 /// The input is a request body.
 pub fn saml_request(bytes: &[u8]) {
-    let result = super::within(16 * bytes.len() + 16_384, || parse(bytes));
+    let result = super::with_memory_limit(16 * bytes.len() + 16_384, || parse(bytes));
     let Ok(request) = result else {
         return;
     };

@@ -13,7 +13,7 @@ pub fn security_key(bytes: &[u8]) {
     let party = RelyingParty::new("example.edu", "Example", &origins).expect("valid relying party");
     let challenge = &[0xfe; 32];
     let max_bytes = 64 * bytes.len() + 65_536;
-    let registered = super::within(max_bytes, || {
+    let registered = super::with_memory_limit(max_bytes, || {
         party.register(response, CredentialUse::SecondFactor, challenge)
     });
     let mut credentials = Vec::new();
@@ -24,7 +24,8 @@ pub fn security_key(bytes: &[u8]) {
         assert_eq!(serde_json::to_string(&stored).ok(), Some(text));
         credentials.push(stored);
     }
-    let Ok(assertion) = super::within(max_bytes, || WebauthnAssertion::parse(response)) else {
+    let Ok(assertion) = super::with_memory_limit(max_bytes, || WebauthnAssertion::parse(response))
+    else {
         return;
     };
     let user = WebauthnUser {

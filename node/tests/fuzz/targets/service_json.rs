@@ -21,26 +21,26 @@ pub fn service_json(bytes: &[u8]) {
     };
     let max_bytes = 512 * bytes.len() + 16_384;
     let lines = text.matches('\n').count() + 1;
-    match super::within(max_bytes, || json::parse(text)) {
+    match super::with_memory_limit(max_bytes, || json::parse(text)) {
         Ok(node) => check_tree(&node.value, node.line, lines, 0),
         Err(error) => assert!((1..=lines).contains(&(error.line as usize)), "{error}"),
     }
-    if let Err(error) = super::within(max_bytes, || yaml::parse(text)) {
+    if let Err(error) = super::with_memory_limit(max_bytes, || yaml::parse(text)) {
         assert!((1..=lines).contains(&(error.line as usize)), "{error}");
     }
     let mut report = DefinitionReport::default();
-    let service = super::within(max_bytes + MAX_PATTERN_MEMORY_BYTES, || {
+    let service = super::with_memory_limit(max_bytes + MAX_PATTERN_MEMORY_BYTES, || {
         RegisteredService::parse(text, &mut report)
     });
     assert!(service.is_none() || report.errors.is_empty(), "{report:?}");
-    let examined = super::within(max_bytes + 2 * MAX_PATTERN_MEMORY_BYTES, || {
+    let lenient = super::with_memory_limit(max_bytes + 2 * MAX_PATTERN_MEMORY_BYTES, || {
         RegisteredService::parse_lenient(text, &mut DefinitionReport::default())
     });
     let is_usable = |s: &RegisteredService| s.status == DefinitionStatus::Valid;
-    assert_eq!(service.is_some(), examined.is_some_and(|s| is_usable(&s)));
+    assert_eq!(service.is_some(), lenient.is_some_and(|s| is_usable(&s)));
     if let Some(service) = service {
         check_policies(&service, text);
-        let snapshot = super::within(MAX_PATTERN_MEMORY_BYTES, || {
+        let snapshot = super::with_memory_limit(MAX_PATTERN_MEMORY_BYTES, || {
             RegistrySnapshot::new(vec![service])
         });
         for url in ["https://app.example.edu/x", text] {

@@ -13,14 +13,14 @@ pub fn service_url(bytes: &[u8]) {
     let (first, second) = text.split_once('\n').unwrap_or((text, ""));
     let max_bytes = 64 * bytes.len() + 4_096;
     assert!(
-        super::within(max_bytes, || is_same_service(first, first)),
+        super::with_memory_limit(max_bytes, || is_same_service(first, first)),
         "{first:?}"
     );
     assert_eq!(
         is_same_service(first, second),
         is_same_service(second, first)
     );
-    let Ok(url) = super::within(max_bytes, || ServiceUrl::parse(first)) else {
+    let Ok(url) = super::with_memory_limit(max_bytes, || ServiceUrl::parse(first)) else {
         return;
     };
     assert_eq!(url.as_str(), first);

@@ -12,7 +12,7 @@ pub fn users(bytes: &[u8]) {
         return;
     };
     let max_bytes = 512 * bytes.len() + 65_536;
-    match super::within(max_bytes, || UsersFile::parse(text, &Rng::seeded(1))) {
+    match super::with_memory_limit(max_bytes, || UsersFile::parse(text, &Rng::seeded(1))) {
         Ok(users) => check_users(&users),
         Err(error) => {
             let message = error.to_string();

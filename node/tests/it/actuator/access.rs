@@ -68,9 +68,9 @@ async fn unauthorized_requests_are_rejected_without_effect() {
                 expected.contains(&status),
                 "{method} {path} {caller:?}: {status} {text}"
             );
-            for personal in ["casuser", "Portal", "AUTHENTICATION_SUCCESS"] {
+            for personal_data in ["casuser", "Portal", "AUTHENTICATION_SUCCESS"] {
                 assert!(
-                    !text.contains(personal),
+                    !text.contains(personal_data),
                     "{method} {path} {caller:?}: {text}"
                 );
             }

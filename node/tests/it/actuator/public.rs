@@ -48,8 +48,8 @@ async fn public_endpoints_omit_personal_data_and_require_allowed_address() {
         ] {
             let (code, text) = operators.actuator(caller, "GET", path, "").await;
             assert_eq!(code, 200, "{path} {caller:?}: {text}");
-            for personal in ["casuser", "198.51.100.7", "portal.example.edu", "staff"] {
-                assert!(!text.contains(personal), "{path}: {text}");
+            for personal_data in ["casuser", "198.51.100.7", "portal.example.edu", "staff"] {
+                assert!(!text.contains(personal_data), "{path}: {text}");
             }
         }
         let (code, _) = operators

@@ -222,8 +222,8 @@ async fn pending_form_is_hidden_from_other_users() {
     browser.get(routers[0], "/cas/logout").await;
     let token = hidden_field(&page, END_SESSIONS, "token");
     let fields = [("token", token), ("user", "typed by the first")];
-    let first = browser.post(routers[0], END_SESSIONS, &fields).await;
-    let login = first.header("location").to_owned();
+    let redirect = browser.post(routers[0], END_SESSIONS, &fields).await;
+    let login = redirect.header("location").to_owned();
     let page = open_as(&mut browser, &routers, &login, VIEWER).await;
     assert!(page.body.contains("no longer pending"), "{}", page.body);
     assert!(!page.body.contains("typed by the first"));
@@ -244,10 +244,13 @@ async fn pending_form_survives_reauthentication() {
         ("user", "professor"),
         ("what", description),
     ];
-    let first = admin.post(routers[1], END_SESSIONS, &fields).await;
-    let login = first.header("location").to_owned();
-    assert!(login.starts_with("/cas/login?service=castor"), "{first:?}");
-    let form = follow(&mut admin, &routers, first).await;
+    let redirect = admin.post(routers[1], END_SESSIONS, &fields).await;
+    let login = redirect.header("location").to_owned();
+    assert!(
+        login.starts_with("/cas/login?service=castor"),
+        "{redirect:?}"
+    );
+    let form = follow(&mut admin, &routers, redirect).await;
     let execution = form.execution();
     let credentials = [
         ("username", ADMIN.0),

@@ -176,8 +176,8 @@ async fn external_user_has_account_page_and_is_not_deprovisioned() {
     let (cluster, _secret) = start_cluster().await;
     let router = &cluster.nodes[0].router;
     let (mut ada, _) = log_in_via_proxy(&cluster, "ada", "").await;
-    let first = ada.get(router, "/cas/account").await;
-    let page = follow(&mut ada, &[router], first).await;
+    let redirect = ada.get(router, "/cas/account").await;
+    let page = follow(&mut ada, &[router], redirect).await;
     assert!(
         page.body.contains("You have signed in with Guest card."),
         "{}",

@@ -228,7 +228,7 @@ async fn account_page_is_localized() {
 
 #[tokio::test]
 async fn otpauth_label_includes_host() {
-    for (set, host) in [
+    for (settings, host) in [
         (
             vec![("http.public_url", "https://sso.example.edu:8443/cas")],
             "%28sso.example.edu%208443%29",
@@ -236,7 +236,7 @@ async fn otpauth_label_includes_host() {
         // Without a public URL, the label has the host of the request.
         (vec![], "%28sso.example.edu%29"),
     ] {
-        let cluster = start_cluster(&set).await;
+        let cluster = start_cluster(&settings).await;
         let node = &cluster.nodes[0];
         let (mut jane, page) = open_account_page(node, CASUSER, None).await;
         let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;

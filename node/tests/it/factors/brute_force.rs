@@ -88,8 +88,8 @@ async fn login_is_aborted_after_five_wrong_codes() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     let phone = enroll_totp(node, "casuser", "Phone").await;
-    let steps = node.tickets.date_now().as_secs() / STEP_SECONDS;
-    let stale_code = phone.secret.code(steps - 7).to_string();
+    let current_step = node.tickets.wall_now().as_secs() / STEP_SECONDS;
+    let stale_code = phone.secret.code(current_step - 7).to_string();
     let mut jane = browser();
     let (mut page, login) = submit_password(&mut jane, node, "/cas/account", CASUSER).await;
     for (code, message) in [
@@ -102,8 +102,8 @@ async fn login_is_aborted_after_five_wrong_codes() {
         page = submit_code(&mut jane, node, (&page, &login), code).await;
         assert!(page.body.contains(message), "{}", page.body);
         // Wrong codes can be counted only if the attempt is stored as a ticket.
-        let is_over = page.body.contains("id=\"password\"");
-        assert!(is_over || hidden_field(&page, "<form", "attempt").starts_with("TST-"));
+        let is_aborted = page.body.contains("id=\"password\"");
+        assert!(is_aborted || hidden_field(&page, "<form", "attempt").starts_with("TST-"));
     }
 }
 
@@ -164,13 +164,14 @@ async fn without_quorum_records_are_read_only_and_codes_unverified() {
             .is_err()
     );
     assert!(mfa_record(node, "casuser").enrollment_code.is_none());
-    let mut jane = mfa_record(node, "casuser");
+    let mut record = mfa_record(node, "casuser");
     let secret = TotpSecret::new(&node.sso.rng.bytes());
-    jane.totp
+    record
+        .totp
         .push(factors.new_totp("Phone", WallMs::ZERO, &secret));
     assert_eq!(
         factors
-            .verify_code(&jane, WRONG_CODE, "1")
+            .verify_code(&record, WRONG_CODE, "1")
             .await
             .verification,
         CodeVerification::Unavailable

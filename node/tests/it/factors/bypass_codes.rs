@@ -35,7 +35,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
     let (status, response) = request_bypass_code(node, AdminCaller::Socket, "user=CASUSER").await;
     assert!(status == 200 && response["given"] == true, "{response}");
     let bypass_code = response["pass"].as_str().unwrap();
-    let before = node.tickets.date_now();
+    let before = node.tickets.wall_now();
     for number in 0..3 {
         let mut jane = browser();
         let (prompt, login) = submit_password(&mut jane, node, ACCOUNT, CASUSER).await;
@@ -54,7 +54,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
             "{refused:?}"
         );
     }
-    let after = node.tickets.date_now();
+    let after = node.tickets.wall_now();
     assert!(after.millis_since(before) < BYPASS_CODE_LIFETIME_MS);
     // TOTP still works.
     open_account_page(node, CASUSER, Some(&mut phone)).await;

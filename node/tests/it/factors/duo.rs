@@ -48,10 +48,10 @@ fn base_options(settings: Vec<(&'static str, &'static str)>) -> ClusterOptions {
 }
 
 fn options_with_duo(duo: &MockDuo, extra: &[(&'static str, &'static str)]) -> ClusterOptions {
-    let mut set = duo.settings();
-    set.extend([PUBLIC_URL, ("http.rest", "true")]);
-    set.extend(extra);
-    base_options(set)
+    let mut settings = duo.settings();
+    settings.extend([PUBLIC_URL, ("http.rest", "true")]);
+    settings.extend(extra);
+    base_options(settings)
 }
 
 async fn start_nodes(size: usize, duo: &MockDuo, options: ClusterOptions) -> TestCluster {
@@ -67,9 +67,12 @@ async fn start_nodes(size: usize, duo: &MockDuo, options: ClusterOptions) -> Tes
     cluster
 }
 
-async fn start_with_duo(set: &[(&'static str, &'static str)]) -> (TestCluster, MockDuo) {
+async fn start_with_duo(settings: &[(&'static str, &'static str)]) -> (TestCluster, MockDuo) {
     let duo = MockDuo::start().await;
-    (start_nodes(1, &duo, options_with_duo(&duo, set)).await, duo)
+    (
+        start_nodes(1, &duo, options_with_duo(&duo, settings)).await,
+        duo,
+    )
 }
 
 fn login_path(service: &str) -> String {
@@ -127,40 +130,47 @@ fn assert_refused(response: &TestResponse, message: &str) {
 async fn callback_works_once_at_any_node_in_the_same_browser() {
     let duo = MockDuo::start().await;
     let cluster = start_nodes(3, &duo, options_with_duo(&duo, &[])).await;
-    let [second, first, third] = &cluster.nodes[..] else {
+    let [callback_node, login_node, other_node] = &cluster.nodes[..] else {
         panic!("three nodes");
     };
-    let (mut jane, page) = start_login(first, &login_path("duo")).await;
+    let (mut jane, page) = start_login(login_node, &login_path("duo")).await;
     assert_refused(&page, "http-equiv=\"refresh\"");
     let callback = duo.allow(&page);
     let mut duplicate = browser();
     duplicate.cookies.clone_from(&jane.cookies);
 
-    let response = jane.get(&second.router, &callback).await;
-    let body = validate_ticket(third, "duo", &response).await;
+    let response = jane.get(&callback_node.router, &callback).await;
+    let body = validate_ticket(other_node, "duo", &response).await;
     assert!(body.contains("authnContextClass>mfa-duo<"), "{body}");
     let details = audit_details(&cluster, "MFA_SUCCESS");
     assert!(details.contains("factor=duo_push") && details.contains("txid=tx-7"));
 
     // Repeating the callback continues with the existing session. A browser without that session is
     // refused.
-    validate_ticket(third, "duo", &jane.get(&third.router, &callback).await).await;
-    assert_refused(&duplicate.get(&third.router, &callback).await, "<form");
+    validate_ticket(
+        other_node,
+        "duo",
+        &jane.get(&other_node.router, &callback).await,
+    )
+    .await;
+    assert_refused(&duplicate.get(&other_node.router, &callback).await, "<form");
     assert_refused(
-        &browser().get(&third.router, &callback).await,
+        &browser().get(&other_node.router, &callback).await,
         PASSWORD_FORM,
     );
 
-    let (_, page) = start_login(first, &login_path("duo")).await;
-    let (mut other, _) = start_login(first, &login_path("duo")).await;
-    let response = other.get(&second.router, &duo.allow(&page)).await;
+    let (_, page) = start_login(login_node, &login_path("duo")).await;
+    let (mut other, _) = start_login(login_node, &login_path("duo")).await;
+    let response = other.get(&callback_node.router, &duo.allow(&page)).await;
     assert_refused(&response, PASSWORD_FORM);
     assert!(
         response.body.contains("duo.example.edu"),
         "the page must link to Duo"
     );
     for query in ["", "?state=.", "?state=%ff", "?state=TST-1.x&duo_code=1"] {
-        let response = other.get(&second.router, &format!("/cas/duo{query}")).await;
+        let response = other
+            .get(&callback_node.router, &format!("/cas/duo{query}"))
+            .await;
         assert_refused(&response, PASSWORD_FORM);
     }
 }
@@ -280,9 +290,9 @@ async fn unresponsive_duo_is_called_once_and_times_out_in_five_seconds() {
 #[tokio::test]
 async fn wrong_secret_fails_closed_and_is_reported_by_doctor() {
     let duo = MockDuo::start().await;
-    let mut set = duo.settings_with_secret("another-secret-of-forty-characters-to-go");
-    set.extend([PUBLIC_URL, FAIL_OPEN]);
-    let cluster = start_nodes(1, &duo, base_options(set)).await;
+    let mut settings = duo.settings_with_secret("another-secret-of-forty-characters-to-go");
+    settings.extend([PUBLIC_URL, FAIL_OPEN]);
+    let cluster = start_nodes(1, &duo, base_options(settings)).await;
     let node = &cluster.nodes[0];
     let (_, page) = start_login(node, &login_path("open")).await;
     assert_refused(&page, "Something went wrong with Duo");

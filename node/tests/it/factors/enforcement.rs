@@ -37,8 +37,8 @@ const MAIL_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegister
 
 /// Starts a node with these services. Its user has enrolled TOTP, but is logged in with the
 /// password only.
-async fn start_fixture(set: &[(&'static str, &'static str)]) -> (CasFixture, TotpDevice) {
-    let mut settings = set.to_vec();
+async fn start_fixture(overrides: &[(&'static str, &'static str)]) -> (CasFixture, TotpDevice) {
+    let mut settings = overrides.to_vec();
     settings.push(("http.rest", "true"));
     let cluster = start_cluster_with(ClusterOptions {
         settings,
@@ -225,13 +225,13 @@ async fn rest_client_sends_code_with_password() {
         .await;
     let created = rest_post(node, "/cas/v1/tickets", &credentials, campus).await;
     let path = format!("/cas/v1/tickets/{}", created.body);
-    for (from, service, status) in [
+    for (client_ip, service, status) in [
         (campus, PORTAL, 200),
         (campus, BANK, 403),
         (home, PORTAL, 403),
     ] {
-        let grant = rest_post(node, &path, &[("service", service)], from).await;
-        assert_eq!(grant.status, status, "{from} {service}: {grant:?}");
+        let grant = rest_post(node, &path, &[("service", service)], client_ip).await;
+        assert_eq!(grant.status, status, "{client_ip} {service}: {grant:?}");
         if status == 200 {
             let body = validate(node, PORTAL, &grant.body, "").await;
             assert!(body.contains("<cas:user>casuser<"), "{body}");

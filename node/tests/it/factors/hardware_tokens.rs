@@ -25,16 +25,16 @@ async fn tokens_request(node: &TestNode, path: &str, form: &str) -> (u16, Value)
     let method = if form.is_empty() { "GET" } else { "POST" };
     let path = format!("/admin/v1/factors/tokens{path}");
     let operators = &node.operators;
-    let (code, text) = operators
+    let (status, text) = operators
         .request(AdminCaller::Socket, method, &path, form)
         .await;
-    (code, serde_json::from_str(&text).unwrap())
+    (status, serde_json::from_str(&text).unwrap())
 }
 
 async fn import(node: &TestNode, tokens: Value) -> Value {
     let body = json!({ "tokens": tokens, "trial": false }).to_string();
-    let (code, response) = tokens_request(node, "/import", &body).await;
-    assert_eq!(code, 200, "{response}");
+    let (status, response) = tokens_request(node, "/import", &body).await;
+    assert_eq!(status, 200, "{response}");
     response
 }
 
@@ -51,7 +51,7 @@ fn token_code(node: &TestNode, spec: &Value, offset_secs: i64) -> String {
     let token: HardwareToken = serde_json::from_value(spec.clone()).unwrap();
     let now = node
         .tickets
-        .date_now()
+        .wall_now()
         .saturating_add_signed(offset_secs * 1000);
     token.code_at(clock::timestamp(now)).to_string()
 }
@@ -312,10 +312,10 @@ async fn previous_release_preserves_token_but_cannot_use_it() {
     )
     .await;
     tokens_request(node, "/give", "serial=GEZDGNBVGY3TQOJQGEZD&user=casuser").await;
-    let text = serde_json::to_value(mfa_record(node, "casuser")).unwrap();
+    let record_json = serde_json::to_value(mfa_record(node, "casuser")).unwrap();
     // The previous release knows only these fields of an authenticator, and accepts only Base32
     // secrets.
-    let app = text["apps"][0].as_object().unwrap();
+    let app = record_json["apps"][0].as_object().unwrap();
     let fields: BTreeSet<_> = app.keys().map(String::as_str).collect();
     assert_eq!(fields, BTreeSet::from(["id", "name", "secret", "since"]));
     let secret = app["secret"].as_str().unwrap();
@@ -323,7 +323,7 @@ async fn previous_release_preserves_token_but_cannot_use_it() {
         castor_factors::totp::TotpSecret::from_base32(secret).is_err(),
         "{secret}"
     );
-    let parsed: MfaRecord = serde_json::from_value(text).unwrap();
+    let parsed: MfaRecord = serde_json::from_value(record_json).unwrap();
     assert!(parsed.is_protected());
     // The token's own document is listed neither as a user nor as an unreadable record.
     let factors = node.sso.factors.as_ref().unwrap();

@@ -36,9 +36,9 @@ const ACCOUNT: &str = "/cas/account";
 /// Security keys require this setting.
 const PUBLIC_URL: (&str, &str) = ("http.public_url", "https://sso.example.edu/cas");
 
-async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+async fn start_cluster(settings: &[(&'static str, &'static str)]) -> TestCluster {
     let options = ClusterOptions {
-        settings: set.to_vec(),
+        settings: settings.to_vec(),
         documents: true,
         ..ClusterOptions::default()
     };

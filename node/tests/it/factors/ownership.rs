@@ -52,7 +52,7 @@ impl MockDirectory {
             .find(|(name, id)| predicate(name, id))
     }
 
-    fn verdict(&self, name: &str) -> HandlerOutcome {
+    fn outcome_for(&self, name: &str) -> HandlerOutcome {
         if *self.is_unavailable.lock().unwrap() {
             return HandlerOutcome::Unavailable(String::new());
         }
@@ -92,11 +92,11 @@ impl Authenticator for MockDirectory {
         &'a self,
         credential: &'a PasswordCredential,
     ) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async { self.verdict(credential.username()) })
+        Box::pin(async { self.outcome_for(credential.username()) })
     }
 
     fn check_account<'a>(&'a self, username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async { self.verdict(username) })
+        Box::pin(async { self.outcome_for(username) })
     }
 
     fn trace_account<'a>(
@@ -395,10 +395,10 @@ async fn cleanup_removes_consents_of_deprovisioned_users_without_mfa() {
         ("old", AccountId::new("campus", "2")),
         ("reused", AccountId::new("campus", "4")),
     ];
-    for (name, identity) in &accounts {
-        let allowed = ServiceConsent::default();
+    for (name, account_id) in &accounts {
+        let consent = ServiceConsent::default();
         consents
-            .grant(&UserName::from_stored(*name), identity, allowed)
+            .grant(&UserName::from_stored(*name), account_id, consent)
             .await
             .unwrap();
     }

@@ -106,8 +106,8 @@ fn request_options(page: &TestResponse) -> &str {
 
 /// Returns the form value that the login page's script would submit.
 fn sign_challenge(page: &TestResponse, key: &SoftAuthenticator) -> String {
-    let date = between(&page.body, "data-date=\"", "\"").unwrap();
-    format!("{date}.{}", key.get(request_options(page)))
+    let timestamp = between(&page.body, "data-date=\"", "\"").unwrap();
+    format!("{timestamp}.{}", key.get(request_options(page)))
 }
 
 async fn submit_assertion(
@@ -269,14 +269,19 @@ async fn assertion_is_single_use_and_bound_to_page_and_origin() {
             .is_some()
     );
     // The timestamp is part of the single-use claim, so altering it must not allow a replay.
-    let (date, rest) = text.split_once('.').unwrap();
-    let date: u64 = date.parse().unwrap();
-    for date in [date, date + 1, date - 3_600_000, date + 3_600_000] {
+    let (timestamp, rest) = text.split_once('.').unwrap();
+    let timestamp: u64 = timestamp.parse().unwrap();
+    for timestamp in [
+        timestamp,
+        timestamp + 1,
+        timestamp - 3_600_000,
+        timestamp + 3_600_000,
+    ] {
         let replay = submit_assertion(
             &mut browser(),
             node,
             (LOGIN, &page),
-            &format!("{date}.{rest}"),
+            &format!("{timestamp}.{rest}"),
         )
         .await;
         assert!(replay.tgc().is_none(), "{replay:?}");
@@ -410,8 +415,8 @@ async fn removal_reset_and_setting_revoke_passkey() {
 
     jane.get(&node.router, "/cas/logout").await;
     log_in_with_passkey(&mut jane, node, LOGIN, &key).await;
-    let first = jane.get(&node.router, ACCOUNT).await;
-    let page = follow(&mut jane, &[&node.router], first).await;
+    let redirect = jane.get(&node.router, ACCOUNT).await;
+    let page = follow(&mut jane, &[&node.router], redirect).await;
     // The bank service requires a key, so add another before removing the first.
     let prompt = submit_account_form(&mut jane, node, (&page, "/key"), &[]).await;
     let page = confirm_registration(
@@ -468,8 +473,8 @@ async fn security_key_becomes_passkey_only_by_opt_in() {
             .tgc()
             .is_some()
     );
-    let first = jane.get(&node.router, ACCOUNT).await;
-    let page = follow(&mut jane, &[&node.router], first).await;
+    let redirect = jane.get(&node.router, ACCOUNT).await;
+    let page = follow(&mut jane, &[&node.router], redirect).await;
     let page =
         submit_account_form(&mut jane, node, (&page, "/alone"), &passwordless("false")).await;
     let page = submit_account_form(&mut jane, node, (&page, "/alone"), &passwordless("true")).await;

@@ -129,11 +129,11 @@ async fn restore_does_not_change_mfa_records() {
             secrets: true,
             ..DocumentRestore::default()
         };
-        let naming = DocumentDescriber {
+        let describer = DocumentDescriber {
             describe: |id, _| id.key.clone(),
             fingerprint: |_, plain| plain.to_owned(),
         };
-        let preview = documents.preview(restore.clone(), naming).await.unwrap();
+        let preview = documents.preview(restore.clone(), describer).await.unwrap();
         let kept: Vec<&str> = preview.kept.iter().map(|entry| &*entry.key).collect();
         assert_eq!(
             kept,

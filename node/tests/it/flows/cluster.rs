@@ -16,20 +16,22 @@ async fn any_node_serves_any_step() {
     let [a, b, c] = cluster.nodes.as_slice() else {
         panic!("three nodes")
     };
-    for (form, post, validate) in [(a, b, c), (b, c, a), (c, a, b)] {
+    for (form_node, login_node, validating_node) in [(a, b, c), (b, c, a), (c, a, b)] {
         let mut browser = Browser::new();
         let path = format!("/cas/login?service={SERVICE}");
-        let execution = browser.get(&form.router, &path).await.execution();
+        let execution = browser.get(&form_node.router, &path).await.execution();
         let fields = [
             ("username", "casuser"),
             ("password", "Mellon"),
             ("execution", execution.as_str()),
             ("_eventId", "submit"),
         ];
-        let response = browser.post(&post.router, "/cas/login", &fields).await;
+        let response = browser
+            .post(&login_node.router, "/cas/login", &fields)
+            .await;
         let ticket = response.ticket().unwrap_or_else(|| panic!("{response:?}"));
         let valid = Browser::new()
-            .get(&validate.router, &validation_path(&ticket))
+            .get(&validating_node.router, &validation_path(&ticket))
             .await;
         assert!(
             valid.body.contains("<cas:user>casuser</cas:user>"),
@@ -47,8 +49,8 @@ async fn any_node_serves_any_step() {
                 "single sign-on on every node: {sso:?}"
             );
         }
-        browser.get(&validate.router, "/cas/logout").await;
-        let after_logout = browser.get(&form.router, &path).await;
+        browser.get(&validating_node.router, "/cas/logout").await;
+        let after_logout = browser.get(&form_node.router, &path).await;
         assert!(after_logout.body.contains("name=\"password\""));
     }
 }

@@ -40,7 +40,7 @@ async fn claim_current_code(
     credential: &str,
     attempt: &str,
 ) -> SingleUseOutcome {
-    let step = cluster.nodes[0].tickets.date_now().as_millis() / STEP_MS;
+    let step = cluster.nodes[0].tickets.wall_now().as_millis() / STEP_MS;
     claim_code(cluster, node, credential, step, attempt).await
 }
 
@@ -62,7 +62,7 @@ async fn concurrent_claims_have_exactly_one_winner() {
     let cluster = start_cluster().await;
     for race in 0..1_000 {
         let credential = format!("code of {race}");
-        let step = cluster.nodes[0].tickets.date_now().as_millis() / STEP_MS;
+        let step = cluster.nodes[0].tickets.wall_now().as_millis() / STEP_MS;
         let claim = |node, attempt| claim_code(&cluster, node, &credential, step, attempt);
         let attempts = ["a", "b", "c"];
         let (a, b, c) = tokio::join!(claim(0, "a"), claim(1, "b"), claim(2, "c"));

@@ -12,11 +12,11 @@ const MISPLACED_PASSWORD: &str = "Correct-Horse-7";
 async fn fail_login(cluster: &TestCluster, name: &str) {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let form = browser.get(router, "/cas/login").await.execution();
+    let execution = browser.get(router, "/cas/login").await.execution();
     let fields = [
         ("username", name),
         ("password", "wrong"),
-        ("execution", form.as_str()),
+        ("execution", execution.as_str()),
         ("_eventId", "submit"),
     ];
     browser.post(router, "/cas/login", &fields).await;

@@ -179,11 +179,11 @@ async fn failed_login_is_found_by_entered_name() {
     let router = &cluster.nodes[0].router;
     let login = format!("/cas/login?service={PORTAL}");
     let mut browser = Browser::new();
-    let form = browser.get(router, &login).await.execution();
+    let execution = browser.get(router, &login).await.execution();
     let fields = [
         ("username", "casuser"),
         ("password", "wrong"),
-        ("execution", form.as_str()),
+        ("execution", execution.as_str()),
         ("_eventId", "submit"),
     ];
     browser.post(router, &login, &fields).await;

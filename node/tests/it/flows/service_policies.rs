@@ -91,7 +91,7 @@ async fn service_with_max_authentication_age_prompts_again() {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     browser.log_in(router, "/cas/login").await;
-    let first = browser.cookies.get("TGC").cloned();
+    let first_cookie = browser.cookies.get("TGC").cloned();
     let handle = &cluster.nodes[0].handle;
     let started_at = handle.now();
     cluster
@@ -108,7 +108,7 @@ async fn service_with_max_authentication_age_prompts_again() {
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert_ne!(
         browser.cookies.get("TGC").cloned(),
-        first,
+        first_cookie,
         "reauthentication starts a new session"
     );
     let portal = login_path("https://portal.example.edu/home");
@@ -162,7 +162,7 @@ async fn pseudonym_and_mapped_attributes_are_released() {
 async fn service_can_shorten_but_not_extend_session_lifetime() {
     let cluster = TestCluster::single_node().await;
     let tickets = &cluster.nodes[0].tickets;
-    for (max_lifetime_secs, max_idle_secs, life_ms, idle_ms) in [
+    for (max_lifetime_secs, max_idle_secs, lifetime_ms, idle_ms) in [
         (Some(60), None, 60_000, 7_200_000),
         (None, Some(60), 28_800_000, 60_000),
         (Some(u32::MAX), Some(u32::MAX), 28_800_000, 7_200_000),
@@ -181,7 +181,10 @@ async fn service_can_shorten_but_not_extend_session_lifetime() {
             max_idle_secs,
         };
         let session = tickets.start_session(start).await.unwrap();
-        assert_eq!(session.hard_expiry.millis_since(session.created), life_ms);
+        assert_eq!(
+            session.hard_expiry.millis_since(session.created),
+            lifetime_ms
+        );
         let entry = cluster.nodes[0].handle.find(&session.id).unwrap();
         assert_eq!(entry.body.idle_ms, idle_ms);
     }

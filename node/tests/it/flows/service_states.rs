@@ -128,9 +128,9 @@ async fn full_registry_returns_507() {
         tune: Some(|engine| engine.max_entries = 0),
         ..ClusterOptions::default()
     };
-    let sessions = TestCluster::start(1, options).await;
+    let no_sessions_cluster = TestCluster::start(1, options).await;
     let response = Browser::new()
-        .log_in(&sessions.nodes[0].router, "/cas/login")
+        .log_in(&no_sessions_cluster.nodes[0].router, "/cas/login")
         .await;
     assert_eq!(response.status, 507, "{response:?}");
     assert!(
@@ -144,8 +144,8 @@ async fn full_registry_returns_507() {
         tune: Some(|engine| engine.max_single_use = 0),
         ..ClusterOptions::default()
     };
-    let tickets = TestCluster::start(1, options).await;
-    let router = &tickets.nodes[0].router;
+    let no_tickets_cluster = TestCluster::start(1, options).await;
+    let router = &no_tickets_cluster.nodes[0].router;
     let mut browser = Browser::new();
     let login = format!("/cas/login?service={SERVICE}");
     assert_eq!(browser.log_in(router, &login).await.status, 507);

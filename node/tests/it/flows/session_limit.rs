@@ -171,13 +171,13 @@ async fn login_from_new_address_replaces_pinned_session() {
     let browser_at = |address| Browser::new().with_header("x-forwarded-for", address);
     let mut home = browser_at("203.0.113.9");
     home.log_in(&cluster.nodes[0].router, PORTAL).await;
-    let before = home.cookies.clone();
+    let old_cookies = home.cookies.clone();
     let mut roaming = browser_at("203.0.113.8");
-    roaming.cookies = before.clone();
+    roaming.cookies = old_cookies.clone();
     let granted = roaming.log_in(&cluster.nodes[1].router, PORTAL).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert_ne!(
-        roaming.cookies, before,
+        roaming.cookies, old_cookies,
         "a session pinned to another client is not reused"
     );
     assert!(cluster.is_logged_in(0, &mut roaming).await);

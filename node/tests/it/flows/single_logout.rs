@@ -294,11 +294,11 @@ async fn peer_takes_over_when_logout_owner_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn front_channel_logout_goes_through_browser() {
-    let options = vec![
+    let settings = vec![
         ("logout.redirect_url", "https://www.example.edu/"),
         ("logout.follow_service_redirects", "true"),
     ];
-    let cluster = start_cluster(1, options).await;
+    let cluster = start_cluster(1, settings).await;
     let router = &cluster.nodes[0].router;
     let front = LogoutReceiver::start().await;
     let mut browser = Browser::new();
@@ -437,7 +437,7 @@ async fn logout_requires_confirmation_if_configured() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_sent_if_disabled_or_wildcard_matches_private_address() {
-    let any = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 30, "name": "Any",
+    let wildcard = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 30, "name": "Any",
         "serviceId": "^http://.*", "evaluationOrder": 30}"#;
     for (settings, services, started) in [
         (
@@ -445,7 +445,7 @@ async fn nothing_is_sent_if_disabled_or_wildcard_matches_private_address() {
             LOOPBACK.to_vec(),
             0.0,
         ),
-        (vec![], vec![any], 1.0),
+        (vec![], vec![wildcard], 1.0),
     ] {
         let options = ClusterOptions {
             services,
@@ -478,8 +478,8 @@ async fn nothing_is_sent_if_disabled_or_wildcard_matches_private_address() {
 async fn shutdown_waits_only_for_pending_logout_requests() {
     let cluster = start_cluster(1, vec![("outbound.timeout", "60s")]).await;
     let node = &cluster.nodes[0];
-    let long = Duration::from_secs(60);
-    let idle = tokio::time::timeout(Duration::from_secs(10), node.sso.slo.drain(long));
+    let drain_timeout = Duration::from_secs(60);
+    let idle = tokio::time::timeout(Duration::from_secs(10), node.sso.slo.drain(drain_timeout));
     assert!(idle.await.is_ok(), "no logout request is pending");
     let slow = LogoutReceiver::start().await;
     slow.queue_statuses(&[0]);
@@ -492,7 +492,10 @@ async fn shutdown_waits_only_for_pending_logout_requests() {
             slow.requests().len() == 1
         })
         .await;
-    let busy = tokio::time::timeout(Duration::from_millis(300), node.sso.slo.drain(long));
+    let busy = tokio::time::timeout(
+        Duration::from_millis(300),
+        node.sso.slo.drain(drain_timeout),
+    );
     assert!(busy.await.is_err(), "a logout request is in progress");
 }
 

@@ -26,7 +26,7 @@ async fn same_user_keeps_session_and_another_user_replaces_it() {
         1,
         "only one session is created"
     );
-    let old = browser.cookies.clone();
+    let old_cookies = browser.cookies.clone();
 
     let execution = browser
         .get(router, "/cas/login?renew=true")
@@ -40,9 +40,9 @@ async fn same_user_keeps_session_and_another_user_replaces_it() {
     ];
     let response = browser.post(router, "/cas/login", &fields).await;
     assert!(response.body.contains("professor"));
-    let mut before = Browser::new();
-    before.cookies = old;
-    let page = before.get(router, "/cas/login").await;
+    let mut old_browser = Browser::new();
+    old_browser.cookies = old_cookies;
+    let page = old_browser.get(router, "/cas/login").await;
     assert!(
         page.body.contains("name=\"password\""),
         "the replaced session has ended"
@@ -61,7 +61,7 @@ async fn forced_authentication_starts_new_session() {
     ] {
         let mut browser = Browser::new();
         browser.log_in(router, "/cas/login").await;
-        let before = browser.cookies.clone();
+        let old_cookies = browser.cookies.clone();
         let handle = &cluster.nodes[0].handle;
         let logged_in_at = handle.now();
         let clock_advanced = || handle.now() > logged_in_at;
@@ -81,9 +81,9 @@ async fn forced_authentication_starts_new_session() {
         let earliest = format!("{:.3}", castor_util::clock::timestamp(started_at));
         assert!(date >= earliest.as_str(), "{date} is before {earliest}");
         assert_eq!(attributes["isFromNewLogin"][0], true, "{attributes}");
-        let mut old = Browser::new();
-        old.cookies = before;
-        let page = old.get(router, "/cas/login").await;
+        let mut old_browser = Browser::new();
+        old_browser.cookies = old_cookies;
+        let page = old_browser.get(router, "/cas/login").await;
         assert!(
             page.body.contains("name=\"password\""),
             "the old session was replaced"

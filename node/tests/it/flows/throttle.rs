@@ -9,9 +9,9 @@ use castor_authn::throttle::{ThrottleFilter, ThrottleScope};
 
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
-async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+async fn start_cluster(settings: &[(&'static str, &'static str)]) -> TestCluster {
     let options = ClusterOptions {
-        settings: set.to_vec(),
+        settings: settings.to_vec(),
         ..ClusterOptions::default()
     };
     TestCluster::start(1, options).await
@@ -70,11 +70,11 @@ async fn throttle_applies_per_user_and_address() {
 
 #[tokio::test]
 async fn address_is_throttled_unless_shared() {
-    let set = [
+    let settings = [
         ("authn.throttle.address_failures", "4"),
         ("authn.throttle.shared_addresses", "198.51.100.0/24"),
     ];
-    let cluster = start_cluster(&set).await;
+    let cluster = start_cluster(&settings).await;
     let throttle = node_throttle(&cluster);
     for user in ["a", "b", "c", "d"] {
         record_failures(&throttle, user, "192.0.2.7", 1).await;
@@ -152,12 +152,12 @@ async fn concurrent_threads_cannot_exceed_limit() {
 
 #[tokio::test]
 async fn in_flight_attempts_count_toward_address_limit() {
-    let set = [
+    let settings = [
         ("authn.throttle.address_failures", "3"),
         ("authn.throttle.first_delay", "1s"),
         ("authn.throttle.shared_addresses", "198.51.100.0/24"),
     ];
-    let cluster = start_cluster(&set).await;
+    let cluster = start_cluster(&settings).await;
     let throttle = node_throttle(&cluster);
     let admit = |user| throttle.begin_login_attempt(user, ip("192.0.2.7"));
     let in_flight = ["a", "b", "c"].map(|user| admit(user).unwrap());
@@ -242,11 +242,11 @@ async fn operator_sees_only_existing_names_and_clears_counters() {
 
 #[tokio::test]
 async fn disabled_throttle_counts_nothing() {
-    let set = [
+    let settings = [
         ("authn.throttle.enabled", "false"),
         ("authn.throttle.user_failures", "1"),
     ];
-    let cluster = start_cluster(&set).await;
+    let cluster = start_cluster(&settings).await;
     let throttle = node_throttle(&cluster);
     record_failures(&throttle, "casuser", "192.0.2.7", 9).await;
     assert!(cluster.nodes[0].handle.store().failures().is_empty());
@@ -285,11 +285,11 @@ async fn log_in_as(cluster: &TestCluster, username: &str, password: &str) -> Tes
 
 #[tokio::test]
 async fn domain_is_stripped_for_login_throttle_and_audit() {
-    let set = [
+    let settings = [
         ("authn.drop_domains", "EXAMPLE,example.edu"),
         ("authn.throttle.user_failures", "2"),
     ];
-    let cluster = start_cluster(&set).await;
+    let cluster = start_cluster(&settings).await;
     let accepted = log_in_as(&cluster, "example\\casuser", "Mellon").await;
     assert!(accepted.tgc().is_some(), "{accepted:?}");
     let other = log_in_as(&cluster, "casuser@other.edu", "Mellon").await;

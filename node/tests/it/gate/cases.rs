@@ -274,11 +274,11 @@ async fn edit_keeps_tokens_and_disabled_client_is_refused() {
 #[tokio::test]
 async fn refresh_extends_only_its_own_tokens_past_idle_timeout() {
     let fixture = GateFixture::start().await;
-    let short = json!({ "ticketGrantingTicketExpirationPolicy": {
+    let short_idle_policy = json!({ "ticketGrantingTicketExpirationPolicy": {
         "@class": "org.apereo.cas.services.DefaultRegisteredServiceTicketGrantingTicketExpirationPolicy", "timeToKillInSeconds": 5,
     }});
     fixture
-        .save_service(&merge(TestService::Open.client(), short))
+        .save_service(&merge(TestService::Open.client(), short_idle_policy))
         .await;
     let mut user = fixture
         .enroll("user", Login::Password, &DirectoryEntry::operator())

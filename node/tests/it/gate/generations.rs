@@ -118,8 +118,11 @@ async fn disabling_version_revokes_tokens_by_itself() {
 async fn enabling_revokes_tokens_issued_while_disabled() {
     let fixture = start_with_lag(u64::MAX).await;
     let (client, proxy) = (TestService::Open.client(), proxy_service());
-    let mut plain = proxy.clone();
-    plain.as_object_mut().unwrap().remove("proxyPolicy");
+    let mut without_proxying = proxy.clone();
+    without_proxying
+        .as_object_mut()
+        .unwrap()
+        .remove("proxyPolicy");
     fixture.disable(&client).await;
     fixture.disable(&proxy).await;
     // A partitioned node keeps issuing tickets.
@@ -128,7 +131,7 @@ async fn enabling_revokes_tokens_issued_while_disabled() {
     fixture.wait_ms(1_100).await;
     fixture.save_service(&client).await;
     assert!(is_revoked_everywhere(&fixture, &client, issued_at));
-    fixture.save_service(&plain).await;
+    fixture.save_service(&without_proxying).await;
     fixture.save_service(&proxy).await;
     assert!(is_revoked_everywhere(&fixture, &proxy, issued_at));
 

@@ -75,8 +75,12 @@ pub(super) fn allow() -> Value {
 /// Makes the hook interrupt at `event`, and allow the login when it resumes.
 pub(super) fn interrupt_at(hook: &MockHook, event: &'static str, page: Value) {
     hook.set_handler(move |request| {
-        let is_due = request["event"] == event && request["resumed"].is_null();
-        Some(if is_due { page.clone() } else { allow() })
+        let should_interrupt = request["event"] == event && request["resumed"].is_null();
+        Some(if should_interrupt {
+            page.clone()
+        } else {
+            allow()
+        })
     });
 }
 
@@ -160,9 +164,9 @@ async fn hook_adds_attributes_but_cannot_change_user_mfa_or_role() {
 #[tokio::test]
 async fn oversized_or_late_response_denies_unless_hook_is_optional() {
     let (cluster, hook) = start(1, &[("hook.attributes", "hold")]).await;
-    let (node, mut earlier) = (&cluster.nodes[0], browser());
+    let (node, mut logged_in) = (&cluster.nodes[0], browser());
     hook.set_response(allow());
-    earlier.log_in(&node.router, "/cas/login").await;
+    logged_in.log_in(&node.router, "/cas/login").await;
 
     hook.set_response(
         json!({ "result": "allow", "attributes": { "other": ["x".repeat(10 << 20)] } }),
@@ -188,7 +192,7 @@ async fn oversized_or_late_response_denies_unless_hook_is_optional() {
         503
     );
     assert!(
-        earlier
+        logged_in
             .get(&node.router, LIBRARY_LOGIN)
             .await
             .ticket()
@@ -400,8 +404,8 @@ async fn hook_can_deny_each_output_after_login() {
 
     // A node without hook support would grant roles based on the hook's attributes.
     fixture.configure(|config| config.hook.services.clear());
-    for is_known in [true, false] {
-        if !is_known {
+    for supports_hook in [true, false] {
+        if !supports_hook {
             fixture
                 .nodes()
                 .iter()
@@ -411,12 +415,12 @@ async fn hook_can_deny_each_output_after_login() {
             fixture
                 .nodes()
                 .iter()
-                .all(|node| node.tickets.all_support_format(HOOK_FEATURE) == is_known)
+                .all(|node| node.tickets.all_support_format(HOOK_FEATURE) == supports_hook)
         };
         wait_until("the supported formats have propagated", has_propagated).await;
         let mut user = fixture
             .log_in(
-                &format!("known{is_known}"),
+                &format!("known{supports_hook}"),
                 Login::Password,
                 &DirectoryEntry::operator(),
             )
@@ -425,7 +429,7 @@ async fn hook_can_deny_each_output_after_login() {
             .try_output(&mut user, Output::Cas, TestService::Open)
             .await;
         assert!(
-            outcome.is_granted() && outcome.is_granted_without(&["attic"]) != is_known,
+            outcome.is_granted() && outcome.is_granted_without(&["attic"]) != supports_hook,
             "{outcome:?}"
         );
     }

@@ -255,7 +255,7 @@ impl GateFixture {
 
     /// Logs in again with `renew=true`.
     pub(super) async fn reauthenticate(&self, user: &mut TestUser) {
-        let before = user.browser.cookies["TGC"].clone();
+        let old_cookie = user.browser.cookies["TGC"].clone();
         let (node, path) = (self.node(), format!("{}&renew=true", user.login_page()));
         if let Some(key) = user.key.as_ref().filter(|_| user.login == Login::Passkey) {
             passkeys::log_in_with_passkey(&mut user.browser, node, &path, key).await;
@@ -275,7 +275,7 @@ impl GateFixture {
                 _ => {}
             }
         }
-        assert_ne!(user.browser.cookies["TGC"], before, "{:?}", user.login);
+        assert_ne!(user.browser.cookies["TGC"], old_cookie, "{:?}", user.login);
     }
 
     pub(super) async fn send_password(&self, user: &mut TestUser) {

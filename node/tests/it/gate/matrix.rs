@@ -257,14 +257,14 @@ async fn rule_06_derived_credential_is_limited_by_its_origin() {
         let handle = &fixture.node().handle;
         let sessions = handle.store().sessions_of(&row.0.name).into_iter();
         let expiries = sessions.map(|key| handle.store().find(&key).unwrap().body.hard_expiry);
-        let outlasts = login == Login::BypassCode
+        let outlives_bypass_code = login == Login::BypassCode
             && expiries.max().unwrap() > handle.now() + BYPASS_CODE_LIFETIME_MS;
         fixture
             .save_service(&merge(TestService::Open.client(), scopes.clone()))
             .await;
         let passes = |output, outcome: &AccessOutcome| {
             outcome.is_granted_without(&["phone", "email"])
-                && !(outlasts && output == Output::Offline)
+                && !(outlives_bypass_code && output == Output::Offline)
         };
         results.check_row(&fixture, &mut row, passes).await;
         fixture.save_service(&TestService::Open.client()).await;

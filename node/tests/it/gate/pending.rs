@@ -96,7 +96,7 @@ async fn only_ending_all_user_sessions_revokes_pending_login() {
         .enroll("user", Login::Password, &DirectoryEntry::operator())
         .await;
     enroll_totp(fixture.node(), &user.name, "Phone").await;
-    for (method, path, form, ends) in [
+    for (method, path, form, revokes_login) in [
         ("POST", "/admin/v1/sessions/end", "user=USER0", true),
         ("POST", "/admin/v1/sessions/end", "user=casuser", false),
         (
@@ -120,7 +120,7 @@ async fn only_ending_all_user_sessions_revokes_pending_login() {
         assert_eq!(status, 200, "{path}: {text}");
         fixture.send_form(&mut user, "interrupt", &[]).await;
         println!("{path} {form}");
-        if ends {
+        if revokes_login {
             assert_login_form(&user);
         } else {
             assert_ticket(&user);

@@ -62,7 +62,7 @@ async fn wrong_secret_does_not_consume_code() {
 
 /// Signs a `private_key_jwt` assertion.
 fn client_assertion(fixture: &OidcFixture, jti: &str, audience: &str) -> String {
-    let now = fixture.cluster.nodes[0].tickets.date_now().as_secs();
+    let now = fixture.cluster.nodes[0].tickets.wall_now().as_secs();
     let id = SIGNER.client_id;
     let claims = json!({
         "iss": id, "sub": id, "aud": audience, "jti": jti, "iat": now, "exp": now + 60,
@@ -76,11 +76,11 @@ fn client_assertion(fixture: &OidcFixture, jti: &str, audience: &str) -> String 
 /// clocks.
 async fn wait_for_quorum(fixture: &OidcFixture) {
     let tickets = &fixture.cluster.nodes[0].tickets;
-    let begin = tickets.date_now();
-    let span = (begin, begin + 60_000);
+    let now = tickets.wall_now();
+    let validity = (now, now + 60_000);
     let quorum = async {
         while tickets
-            .use_value_once(b"first", span, "any", &AcceptorSet::Voters)
+            .use_value_once(b"first", validity, "any", &AcceptorSet::Voters)
             .await
             == SingleUseOutcome::Undecided
         {

@@ -84,8 +84,8 @@ fn expect_consent_form(page: &TestResponse, event: &str) -> (String, Params) {
     let is_consent_page = page.body.contains("Do you allow this?");
     assert!(is_consent_page, "{page:?}");
     assert!(page.denies_framing(), "{page:?}");
-    let end = format!("name=\"_eventId\" value=\"{event}\"");
-    let offset = page.body.find(&end).unwrap();
+    let event_field = format!("name=\"_eventId\" value=\"{event}\"");
+    let offset = page.body.find(&event_field).unwrap();
     let start = page.body[..offset].rfind("<form").unwrap();
     let form = page.body[start..].split("</form>").next().unwrap();
     let (_, action) = form.split_once("action=\"").unwrap();
@@ -242,9 +242,9 @@ async fn consent_is_bound_to_origin_and_displayed_claims() {
             .collect();
         fixture.post(0, browser, &path, &fields).await
     };
-    let mut other_browser = Browser::new().with_header("sec-fetch-site", "cross-site");
-    other_browser.cookies.clone_from(&jane.cookies);
-    let page = send(&mut other_browser, &fields).await;
+    let mut cross_site = Browser::new().with_header("sec-fetch-site", "cross-site");
+    cross_site.cookies.clone_from(&jane.cookies);
+    let page = send(&mut cross_site, &fields).await;
     assert_eq!(page.status, 403);
     expect_consent_form(&page, "proceed");
 

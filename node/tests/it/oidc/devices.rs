@@ -191,8 +191,8 @@ async fn only_one_concurrent_approval_succeeds() {
 #[tokio::test]
 async fn user_code_guessing_is_throttled() {
     let fixture = OidcFixture::start(1).await;
-    let guess = async |from: &str, code: &str| {
-        let mut user = Browser::from_address(from);
+    let guess = async |address: &str, code: &str| {
+        let mut user = Browser::from_address(address);
         fixture
             .post(0, &mut user, VERIFICATION_PAGE, &[("user_code", code)])
             .await
@@ -252,8 +252,8 @@ async fn device_grant_must_be_enabled_and_code_expires() {
     services.replace(services.snapshot().with_definition(short_lived.into()));
     let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
     let tickets = &fixture.cluster.nodes[0].tickets;
-    let end = tickets.now() + 1_000;
-    let has_expired = || tickets.now() >= end;
+    let expires_at = tickets.now() + 1_000;
+    let has_expired = || tickets.now() >= expires_at;
     fixture
         .cluster
         .wait_until("the device code has expired", has_expired)

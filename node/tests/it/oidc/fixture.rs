@@ -354,8 +354,8 @@ impl OidcFixture {
 
     pub(super) async fn jwks(&self, node: usize) -> Vec<Jwk> {
         let mut user_agent = Browser::new();
-        let set = user_agent.get(self.router(node), "/cas/oidc/jwks").await;
-        jwk::parse_jwks(&set.body).unwrap()
+        let response = user_agent.get(self.router(node), "/cas/oidc/jwks").await;
+        jwk::parse_jwks(&response.body).unwrap()
     }
 
     /// Verifies the ID token in `tokens` against the published keys and returns its claims.
@@ -369,8 +369,8 @@ impl OidcFixture {
     /// Waits until new tokens have different timestamps.
     pub(super) async fn wait_for_next_second(&self) {
         let tickets = &self.cluster.nodes[0].tickets;
-        let before = tickets.date_now().as_secs();
-        let is_later = || tickets.date_now().as_secs() > before;
+        let before = tickets.wall_now().as_secs();
+        let is_later = || tickets.wall_now().as_secs() > before;
         self.cluster.wait_until("the next second", is_later).await;
     }
 }
@@ -458,13 +458,13 @@ pub(super) fn expect_success(response: &TestResponse) -> Value {
 /// and signed with another key.
 pub(super) fn forge_tokens(token: &str, kind: JwtKind, key: &Jwk) -> [String; 3] {
     let claims = token.split('.').nth(1).unwrap();
-    let signed = |algorithm: &str| {
+    let signing_input = |algorithm: &str| {
         let header = json!({ "alg": algorithm, "kid": key.kid });
         format!("{}.{claims}", URL_SAFE_NO_PAD.encode(header.to_string()))
     };
     let public = jwk::to_jwks(std::slice::from_ref(key)).to_string();
     let public = hmac::Key::new(hmac::HMAC_SHA256, public.as_bytes());
-    let tag = URL_SAFE_NO_PAD.encode(hmac::sign(&public, signed("HS256").as_bytes()));
+    let tag = URL_SAFE_NO_PAD.encode(hmac::sign(&public, signing_input("HS256").as_bytes()));
     let claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).unwrap()).unwrap();
     let keys = client_keys();
     let wrong_key = keys
@@ -472,8 +472,8 @@ pub(super) fn forge_tokens(token: &str, kind: JwtKind, key: &Jwk) -> [String; 3]
         .find(|candidate| *candidate.key.public_key() != key.key);
     let kid = key.kid.as_deref().unwrap();
     [
-        format!("{}.", signed("none")),
-        format!("{}.{tag}", signed("HS256")),
+        format!("{}.", signing_input("none")),
+        format!("{}.{tag}", signing_input("HS256")),
         jws::sign(kind, &claims, kid, &wrong_key.unwrap().key).unwrap(),
     ]
 }

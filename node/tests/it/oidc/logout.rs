@@ -137,13 +137,13 @@ async fn confirmed_logout_redirects_to_identified_client() {
     let jane_tokens = fixture
         .obtain_tokens_as((&mut browser(), JANE), NOTES, &[])
         .await;
-    for name in [
+    for client_param in [
         ("client_id", "notes"),
         (HINT, json_str(&jane_tokens, "id_token")),
     ] {
         let (mut browser, _) = fixture.log_in_to_notes().await;
         let page = fixture
-            .log_out(&mut browser, &[name, REGISTERED_REDIRECT, STATE])
+            .log_out(&mut browser, &[client_param, REGISTERED_REDIRECT, STATE])
             .await;
         let policy = page.header("content-security-policy");
         assert!(!policy.contains("form-action"), "{page:?}");
@@ -211,12 +211,16 @@ async fn initiating_client_receives_logout_token() {
         .await;
     let token = &tokens()[0];
     let claims = verify(token, JwtKind::LogoutToken, &keys).unwrap();
-    let (claims, before) = (
+    let (claims, id_token) = (
         claims.as_map(),
         verify(&hint, JwtKind::IdToken, &keys).unwrap(),
     );
     for claim in ["iss", "aud", "sid", "sub"] {
-        assert_eq!(claims.get(claim), Some(&before.as_map()[claim]), "{claim}");
+        assert_eq!(
+            claims.get(claim),
+            Some(&id_token.as_map()[claim]),
+            "{claim}"
+        );
     }
     let event = "http://schemas.openid.net/event/backchannel-logout";
     assert_eq!(claims["events"], json!({ event: {} }));
@@ -252,8 +256,8 @@ async fn front_channel_logout_uses_iframe() {
     ];
     let page = fixture.log_out(&mut browser, &params).await;
     let link = format!("id=\"continue\" href=\"{}\"", FRAMED.redirect_uri);
-    let plain = page.body.replace("&#x2f;", "/");
-    assert!(plain.contains(&link), "{plain}");
+    let unescaped = page.body.replace("&#x2f;", "/");
+    assert!(unescaped.contains(&link), "{unescaped}");
     assert!(!fixture.has_session(&mut browser).await);
     let policy = page.header("content-security-policy");
     assert!(

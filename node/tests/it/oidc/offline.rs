@@ -100,7 +100,7 @@ async fn revocation_and_code_replay_end_offline_session() {
 struct SingleUserDirectory(Mutex<Option<&'static str>>);
 
 impl SingleUserDirectory {
-    fn verdict(&self, name: &str) -> HandlerOutcome {
+    fn outcome_for(&self, name: &str) -> HandlerOutcome {
         let mail = *self.0.lock().unwrap();
         let Some(mail) = mail.filter(|_| name == "dora") else {
             return HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
@@ -128,11 +128,11 @@ impl Authenticator for SingleUserDirectory {
         &'a self,
         credential: &'a PasswordCredential,
     ) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async { self.verdict(credential.username()) })
+        Box::pin(async { self.outcome_for(credential.username()) })
     }
 
     fn check_account<'a>(&'a self, name: &'a str) -> BoxFuture<'a, HandlerOutcome> {
-        Box::pin(async { self.verdict(name) })
+        Box::pin(async { self.outcome_for(name) })
     }
 }
 

@@ -131,8 +131,8 @@ async fn tokens_and_tickets_are_not_interchangeable() {
         assert_oauth_error(&response, 400, "invalid_grant");
     }
 
-    let portal = "https://proxy.example.edu/";
-    let login = format!("/cas/login?service={portal}");
+    let proxy_service = "https://proxy.example.edu/";
+    let login = format!("/cas/login?service={proxy_service}");
     let ticket = browser.get(router, &login).await.ticket().unwrap();
     for other in [&*ticket, access, json_str(&tokens, "refresh_token")] {
         let response = fixture.redeem(0, NOTES, other, &[]).await;
@@ -141,7 +141,7 @@ async fn tokens_and_tickets_are_not_interchangeable() {
     let callback = PgtCallback::start("200 OK").await;
     callback.install_ca(&fixture.cluster);
     let proxying = format!("{ticket}&pgtUrl=https://localhost:{}/pgt", callback.port);
-    let body = validate(portal, &proxying).await;
+    let body = validate(proxy_service, &proxying).await;
     assert!(body.contains("authenticationSuccess"), "{body}");
     let pgt = callback.parameter("pgtId");
     let response = fixture.refresh(0, NOTES, &pgt, &[]).await;

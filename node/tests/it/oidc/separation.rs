@@ -110,8 +110,11 @@ async fn accounts_with_similar_names_share_nothing() {
 async fn check_sessions_and_roles(node: &TestNode, pair: &AccountPair) {
     let mut owner = pair.owner.start_session(node).await;
     let mut other = pair.other.start_session(node).await;
-    for (user, console) in [(&mut owner, 200_u16), (&mut other, 403)] {
-        assert_eq!(follow_redirects(user, node, CONSOLE).await.status, console);
+    for (user, console_status) in [(&mut owner, 200_u16), (&mut other, 403)] {
+        assert_eq!(
+            follow_redirects(user, node, CONSOLE).await.status,
+            console_status
+        );
         let page = follow_redirects(user, node, ACCOUNT).await;
         assert!(page.body.contains("Authenticator apps"), "{page:?}");
         assert!(
@@ -182,14 +185,17 @@ async fn check_consents_and_tokens(fixture: &OidcFixture, pair: &AccountPair) {
 }
 
 async fn check_factors(node: &TestNode, pair: &AccountPair) {
-    let mut earlier = pair.other.start_session(node).await;
+    let mut existing_session = pair.other.start_session(node).await;
     let next_code = pair.owner.enroll(node).await;
 
     if pair.difference == NameDifference::Case {
         // Both names have the same key in the MFA store.
         for path in [VAULT_LOGIN, ACCOUNT, CONSOLE] {
             let (_, at_login) = pair.other.log_in(node, path).await;
-            for page in [at_login, follow_redirects(&mut earlier, node, path).await] {
+            for page in [
+                at_login,
+                follow_redirects(&mut existing_session, node, path).await,
+            ] {
                 assert!(
                     page.status == 403 && page.body.contains(OTHER_OWNER_MESSAGE),
                     "{path}: {page:?}"

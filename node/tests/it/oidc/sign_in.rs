@@ -110,8 +110,8 @@ async fn discovery_document_uses_configured_issuer() {
     );
     for (name, value) in document.as_object().unwrap() {
         let is_url = name.ends_with("_endpoint") || name.ends_with("_uri");
-        let is_secure = value.as_str().is_some_and(|url| url.starts_with(ISSUER));
-        assert!(!is_url || is_secure, "{name}: {value}");
+        let is_under_issuer = value.as_str().is_some_and(|url| url.starts_with(ISSUER));
+        assert!(!is_url || is_under_issuer, "{name}: {value}");
     }
     for (name, value) in [
         ("response_types_supported", "code"),
@@ -229,10 +229,10 @@ async fn post_request_and_form_post_response_are_supported() {
         .get(fixture.router(0), response.header("location"))
         .await;
     assert_eq!(page.status, 200, "{page:?}");
-    let plain = page.body.replace("&#x2f;", "/").replace("&#x3d;", "=");
+    let unescaped = page.body.replace("&#x2f;", "/").replace("&#x3d;", "=");
     assert!(
-        plain.contains(&format!("action=\"{}\"", NOTES.redirect_uri)),
-        "{plain}"
+        unescaped.contains(&format!("action=\"{}\"", NOTES.redirect_uri)),
+        "{unescaped}"
     );
     assert_eq!(hidden_field(&page, "<form", "state"), "back");
     let code = hidden_field(&page, "<form", "code");

@@ -9,7 +9,7 @@ async fn section_2_1_1_parameters_without_a_session() {
     let cluster = TestCluster::single_node().await;
     let redirect = format!("302 to {SERVICE}");
     let service = format!("/login?service={SERVICE}");
-    for (row, path, expected) in [
+    for (case, path, expected) in [
         ("no parameter", "/login".to_owned(), "200 form"),
         ("service", service.clone(), "200 form"),
         ("service, empty", "/login?service=".to_owned(), "200 form"),
@@ -56,7 +56,7 @@ async fn section_2_1_1_parameters_without_a_session() {
             "200 form",
         ),
     ] {
-        assert_summary(&cluster, &mut Browser::new(), row, &path, expected).await;
+        assert_summary(&cluster, &mut Browser::new(), case, &path, expected).await;
     }
 }
 
@@ -68,7 +68,7 @@ async fn section_2_1_5_single_sign_on() {
     browser.log_in(router, "/cas/login").await;
     let service = format!("/login?service={SERVICE}");
     let redirect = format!("302 to {SERVICE}?ticket=ST");
-    for (row, path, expected) in [
+    for (case, path, expected) in [
         ("no service", "/login".to_owned(), "200 page"),
         ("service", service.clone(), redirect.as_str()),
         (
@@ -124,7 +124,7 @@ async fn section_2_1_5_single_sign_on() {
             "403 page",
         ),
     ] {
-        assert_summary(&cluster, &mut browser, row, &path, expected).await;
+        assert_summary(&cluster, &mut browser, case, &path, expected).await;
     }
 }
 
@@ -147,7 +147,7 @@ async fn section_2_2_2_parameters_for_username_and_password() {
         |extra: &[(&'static str, &'static str)]| [&credentials[..], extra].concat();
     let service = format!("/cas/login?service={SERVICE}");
     let redirect = format!("302 to {SERVICE}?ticket=ST");
-    for (row, path, fields, expected) in [
+    for (case, path, fields, expected) in [
         (
             "without a service",
             "/cas/login",
@@ -225,7 +225,7 @@ async fn section_2_2_2_parameters_for_username_and_password() {
         assert_eq!(
             submit_login(&cluster, path, &fields).await,
             expected,
-            "{row}"
+            "{case}"
         );
     }
 }

@@ -18,7 +18,7 @@ async fn section_2_3_1_parameters() {
     let redirect = format!("302 to {SERVICE}");
     let unregistered = "/logout?service=https://nowhere.example/";
     let disabled = "/logout?service=https://closed.example.edu/";
-    for (row, cluster, path, expected) in [
+    for (case, cluster, path, expected) in [
         ("no parameters", &default, "/logout", "200 page"),
         (
             "service, not followed by default",
@@ -58,10 +58,10 @@ async fn section_2_3_1_parameters() {
             if logged_in {
                 browser.log_in(router, "/cas/login").await;
             }
-            assert_summary(cluster, &mut browser, row, path, expected).await;
+            assert_summary(cluster, &mut browser, case, path, expected).await;
             assert!(
                 browser.cookies.is_empty(),
-                "2.3.2: the session is gone: {row}"
+                "2.3.2: the session is gone: {case}"
             );
         }
     }

@@ -70,7 +70,7 @@ fn strip_ticket_ids(text: &str) -> String {
 async fn assert_summary(
     cluster: &TestCluster,
     browser: &mut Browser,
-    row: &str,
+    case: &str,
     path: &str,
     expected: &str,
 ) {
@@ -79,7 +79,7 @@ async fn assert_summary(
     assert_eq!(
         summarize(&response),
         expected,
-        "{row}: {path}\n{}",
+        "{case}: {path}\n{}",
         response.body
     );
 }

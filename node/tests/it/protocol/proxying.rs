@@ -42,7 +42,7 @@ async fn section_2_7_proxy() {
     let (pgt, iou) = fixture.pgt(SERVICE).await;
     let st = fixture.ticket(SERVICE).await;
     let target = format!("targetService={BACK_END}");
-    for (row, query, expected) in [
+    for (case, query, expected) in [
         (
             "a valid request",
             format!("pgt={pgt}&{target}"),
@@ -78,7 +78,7 @@ async fn section_2_7_proxy() {
         ),
     ] {
         let response = fixture.get(&format!("/proxy?{query}")).await;
-        assert_eq!(summarize(&response), expected, "{row}: {}", response.body);
+        assert_eq!(summarize(&response), expected, "{case}: {}", response.body);
     }
 }
 

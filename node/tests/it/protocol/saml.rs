@@ -22,7 +22,7 @@ async fn section_4_2_equivalent_request_serializations() {
     let mut fixture = start_fixture().await;
     let head = "MajorVersion=\"1\" MinorVersion=\"1\" RequestID=\"r1\"";
     let time = "IssueInstant=\"2026-11-20T17:30:00.123Z\"";
-    for (row, request) in [
+    for (case, request) in [
         (
             "prefixes and an empty header",
             format!(
@@ -46,10 +46,10 @@ async fn section_4_2_equivalent_request_serializations() {
         let response = post(&fixture, request.replace("TICKET", &ticket)).await;
         assert!(
             response.body.contains("saml1p:Success"),
-            "{row}: {}",
+            "{case}: {}",
             response.body
         );
-        assert!(response.body.contains(" InResponseTo=\"r1\""), "{row}");
+        assert!(response.body.contains(" InResponseTo=\"r1\""), "{case}");
     }
 }
 

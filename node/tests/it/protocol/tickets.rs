@@ -25,11 +25,11 @@ async fn section_3_7_characters_and_lengths() {
         );
         assert!((40..=64).contains(&ticket.len()), "{ticket}");
     }
-    let random = |ticket: &str| ticket.split('-').nth(2).unwrap().to_owned();
-    assert!(random(&pgt).len() >= 27 && random(&iou).len() >= 27);
+    let random_part = |ticket: &str| ticket.split('-').nth(2).unwrap().to_owned();
+    assert!(random_part(&pgt).len() >= 27 && random_part(&iou).len() >= 27);
     assert_ne!(
-        random(&pgt),
-        random(&iou),
+        random_part(&pgt),
+        random_part(&iou),
         "3.4: the PGT must not be derivable from the PGTIOU"
     );
 }
@@ -37,7 +37,7 @@ async fn section_3_7_characters_and_lengths() {
 #[tokio::test]
 async fn section_3_1_1_and_3_2_1_only_one_validation_attempt() {
     let mut fixture = start_fixture().await;
-    for (row, first_attempt) in [
+    for (case, first_attempt) in [
         ("a successful validation", "service=S"),
         ("another service", "service=https://nowhere.example/"),
         ("renew, not met", "service=S&renew=true"),
@@ -56,7 +56,7 @@ async fn section_3_1_1_and_3_2_1_only_one_validation_attempt() {
                 .await;
             let valid_request = format!("/proxyValidate?service={service}&ticket={ticket}");
             let summary = summarize(&fixture.get(&valid_request).await);
-            assert_eq!(summary, "200 INVALID_TICKET", "{row}: {service}");
+            assert_eq!(summary, "200 INVALID_TICKET", "{case}: {service}");
         }
     }
 }

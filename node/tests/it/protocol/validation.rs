@@ -194,24 +194,24 @@ async fn validate_row(
 #[tokio::test]
 async fn section_2_4_validate() {
     let mut fixture = start_fixture().await;
-    for (row, ticket, query, [outcome, _]) in ROWS {
+    for (case, ticket, query, [outcome, _]) in ROWS {
         let (summary, path) = validate_row(&mut fixture, "/validate", ticket, query).await;
         let expected = match outcome {
             "user casuser" => "200 yes|casuser|",
             _ => "200 no||",
         };
-        assert_eq!(summary, expected, "{row}: {path}");
+        assert_eq!(summary, expected, "{case}: {path}");
     }
 }
 
 async fn check_xml_endpoint(endpoint: &str, column: usize) {
     let mut fixture = start_fixture().await;
-    for (row, ticket, query, outcomes) in ROWS {
+    for (case, ticket, query, outcomes) in ROWS {
         let (summary, path) = validate_row(&mut fixture, endpoint, ticket, query).await;
         assert_eq!(
             summary,
             format!("200 {}", outcomes[column]),
-            "{row}: {path}"
+            "{case}: {path}"
         );
     }
 }

@@ -165,7 +165,7 @@ async fn malformed_request_gets_error_page() {
         "x".repeat(9000)
     );
     // Short as received, but too long in `Location`.
-    let nine_bytes_each = format!(
+    let long_when_encoded = format!(
         "/cas/login?gateway=true&service=https://portal.example.edu/{}",
         "%e2%82%ac".repeat(2000)
     );
@@ -181,7 +181,7 @@ async fn malformed_request_gets_error_page() {
         "/cas/login?gateway=true&service=https://portal.example.edu;jsession@evil.example/",
         "/cas/login?gateway=true&service=https://portal.example.edu/%5c@evil.example/",
         &long,
-        &nine_bytes_each,
+        &long_when_encoded,
     ] {
         let response = browser.get(router, path).await;
         assert_eq!(response.status, 400, "{path}");
@@ -289,8 +289,8 @@ async fn remember_me_extends_session_and_is_reported_to_services() {
         ];
         fields.extend(checkbox.map(|value| ("rememberMe", value)));
         let response = browser.post(&a.router, path, &fields).await;
-        let max_age = response.tgc().unwrap().contains("Max-Age=259");
-        assert_eq!(max_age, remembered, "{response:?}");
+        let has_max_age = response.tgc().unwrap().contains("Max-Age=259");
+        assert_eq!(has_max_age, remembered, "{response:?}");
         // The same is true for a later ticket from another node.
         let ticket = browser.get(&b.router, path).await.ticket().unwrap();
         let query = format!("service=https://portal.example.edu/&ticket={ticket}");

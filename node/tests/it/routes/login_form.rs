@@ -195,8 +195,10 @@ async fn expired_form_is_shown_again_for_same_service() {
         service: Some("https://portal.example.edu/".into()),
         ..Default::default()
     };
-    let old = node.handle.now() - 61_000;
-    let execution = flow.seal(&node.handle.keyring(), [5; 24], old).unwrap();
+    let issued_at = node.handle.now() - 61_000;
+    let execution = flow
+        .seal(&node.handle.keyring(), [5; 24], issued_at)
+        .unwrap();
     let fields = [
         ("username", "casuser"),
         ("password", "Mellon"),

@@ -93,8 +93,10 @@ async fn expired_form_is_shown_again_without_effect() {
     let mut browser = Browser::new();
     assert!(browser.log_in(&node.router, LOGIN).await.ticket().is_some());
     let flow = castor_web::flow::FlowState::default();
-    let old = node.handle.now() - 61_000;
-    let execution = flow.seal(&node.handle.keyring(), [5; 24], old).unwrap();
+    let issued_at = node.handle.now() - 61_000;
+    let execution = flow
+        .seal(&node.handle.keyring(), [5; 24], issued_at)
+        .unwrap();
     let fields = [
         ("username", "casuser"),
         ("password", "Mellon"),

@@ -7,12 +7,12 @@ use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 const CLIENT_ADDRESS: &str = "192.0.2.7:50000";
 const OTHER_ADDRESS: &str = "192.0.2.8:50000";
 
-async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+async fn start_cluster(settings: &[(&'static str, &'static str)]) -> TestCluster {
     let mut options = ClusterOptions {
         settings: vec![("http.rest", "true")],
         ..ClusterOptions::default()
     };
-    options.settings.extend(set);
+    options.settings.extend(settings);
     TestCluster::start(3, options).await
 }
 

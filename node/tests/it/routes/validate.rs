@@ -317,7 +317,7 @@ async fn malformed_requests_are_audited_without_their_input() {
 async fn malformed_request_error_uses_requested_format() {
     let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
-    for (query, json) in [
+    for (query, expects_json) in [
         ("service=x&format=JSON&ticket=%ff", true),
         ("service=%ff&ticket=x&format=json", true),
         ("%ff=x&f%6Frmat=JSON", true),
@@ -333,10 +333,14 @@ async fn malformed_request_error_uses_requested_format() {
                 response.body.contains("INVALID_REQUEST"),
                 "{path}: {response:?}"
             );
-            let kind = response.header("content-type");
-            assert_eq!(kind == "application/json", json, "{path}: {kind}");
+            let content_type = response.header("content-type");
+            assert_eq!(
+                content_type == "application/json",
+                expects_json,
+                "{path}: {content_type}"
+            );
             let parsed = serde_json::from_str::<serde_json::Value>(&response.body);
-            assert_eq!(parsed.is_ok(), json, "{path}");
+            assert_eq!(parsed.is_ok(), expects_json, "{path}");
         }
     }
 }

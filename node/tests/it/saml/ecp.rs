@@ -145,7 +145,7 @@ async fn invalid_request_is_rejected_before_password_check() {
 
 #[tokio::test]
 async fn mfa_and_access_policies_apply() {
-    let factor = r#""multifactorPolicy": {"multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}"#;
+    let mfa_policy = r#""multifactorPolicy": {"multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}"#;
     let restricted = r#""accessStrategy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
         "requiredAttributes": {"@class": "java.util.HashMap", "role": ["java.util.HashSet", ["nobody"]]}}"#;
     for (members, classes, expected) in [
@@ -154,7 +154,7 @@ async fn mfa_and_access_policies_apply() {
             &[MULTI_FACTOR][..],
             "NoAuthnContext",
         ),
-        (factor, &[], "NoAuthnContext"),
+        (mfa_policy, &[], "NoAuthnContext"),
         (restricted, &[], "RequestDenied"),
     ] {
         let fixture = SamlFixture::start_with_documents(members).await;
@@ -164,9 +164,9 @@ async fn mfa_and_access_policies_apply() {
         let envelope = parse_envelope(&reply);
         let response = soap::extract_message(&envelope).unwrap();
         assert_eq!(class_or_status(response), expected, "{members}");
-        let session = "TICKET_GRANTING_TICKET_CREATED".to_owned();
+        let session_created = "TICKET_GRANTING_TICKET_CREATED".to_owned();
         assert!(
-            !fixture.cluster.audit_actions(0).contains(&session),
+            !fixture.cluster.audit_actions(0).contains(&session_created),
             "{members}"
         );
     }
@@ -174,11 +174,11 @@ async fn mfa_and_access_policies_apply() {
 
 #[tokio::test]
 async fn attribute_notice_is_skipped() {
-    let set = vec![("saml.attribute_notice", "true")];
+    let settings = vec![("saml.attribute_notice", "true")];
     let fixture = SamlFixture::with_definition(
         &sp_metadata(WIKI, ""),
         &super::notice::release_policy(""),
-        set,
+        settings,
     )
     .await;
     let reply = fixture

@@ -84,14 +84,14 @@ async fn requester_id_applies_only_in_signed_request() {
             ("IssueInstant", &*instant),
             ("Destination", &*destination),
         ];
-        let draft = CanonicalXml::write(PROTOCOL, "AuthnRequest", head, |request| {
+        let xml = CanonicalXml::write(PROTOCOL, "AuthnRequest", head, |request| {
             request.leaf(ASSERTION, "Issuer", [], WIKI);
             request.element(PROTOCOL, "Scoping", [], |scoping| {
                 scoping.leaf(PROTOCOL, "RequesterID", [], "https://proxy.example.org/");
                 scoping.leaf(PROTOCOL, "RequesterID", [], requester);
             });
         });
-        draft.into_text()
+        xml.into_text()
     };
     let (lab, mut browser) = (on_behalf_of("https://lab.example.org/"), Browser::new());
     assert_eq!(
@@ -137,12 +137,12 @@ async fn request_selects_attributes_by_index() {
 
 #[tokio::test]
 async fn legacy_format_names_are_accepted() {
-    let old = "urn:mace:shibboleth:1.0:nameIdentifier";
-    let listed = format!("<NameIDFormat>{old}</NameIDFormat>");
+    let shibboleth_format = "urn:mace:shibboleth:1.0:nameIdentifier";
+    let listed = format!("<NameIDFormat>{shibboleth_format}</NameIDFormat>");
     let fixture = SamlFixture::with_definition(&sp_metadata(WIKI, &listed), "", vec![]).await;
     for (requested, expected) in [
         ("", TRANSIENT),
-        (old, TRANSIENT),
+        (shibboleth_format, TRANSIENT),
         (
             "urn:oasis:names:tc:SAML:1.1:nameid-format:Unspecified",
             TRANSIENT,
@@ -200,8 +200,8 @@ async fn saml2_email_format_is_served_or_refused_with_reason() {
 
 #[tokio::test]
 async fn preview_warns_of_unencrypted_assertion() {
-    let old = "<EncryptionMethod Algorithm='http://www.w3.org/2001/04/xmlenc#tripledes-cbc'/></KeyDescriptor>";
-    let metadata = sp_metadata(WIKI, "").replace("</KeyDescriptor>", old);
+    let triple_des = "<EncryptionMethod Algorithm='http://www.w3.org/2001/04/xmlenc#tripledes-cbc'/></KeyDescriptor>";
+    let metadata = sp_metadata(WIKI, "").replace("</KeyDescriptor>", triple_des);
     let fields = r#", "encryptAssertions": true, "encryptionOptional": true"#;
     let fixture = SamlFixture::with_definition(&metadata, fields, vec![]).await;
     let node = &fixture.cluster.nodes[0];

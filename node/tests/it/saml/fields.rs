@@ -150,12 +150,12 @@ async fn response_follows_definition() {
     let mut request = request();
     request.header.issue_instant = now() + SignedDuration::from_mins(2);
     let response = exchange(&fixture, &request).await;
-    let old = Some("https://old.example.edu/idp");
+    let expected_issuer = Some("https://old.example.edu/idp");
     let issuer = response.required_child(ASSERTION, "Issuer").unwrap();
-    assert_eq!(issuer.text().ok(), old);
+    assert_eq!(issuer.text().ok(), expected_issuer);
     let name = name_id(&response);
     assert_eq!(name.attribute("Format"), Some(PERSISTENT));
-    assert_eq!(name.attribute("NameQualifier"), old);
+    assert_eq!(name.attribute("NameQualifier"), expected_issuer);
     assert_eq!(name.text(), Ok("casuser"));
 
     let assertion = response.required_child(ASSERTION, "Assertion").unwrap();
@@ -182,7 +182,7 @@ async fn response_follows_definition() {
     for attribute in &attributes {
         let value = attribute.children(ASSERTION, "AttributeValue").next();
         let inner = value.unwrap().required_child(ASSERTION, "NameID").unwrap();
-        assert_eq!(inner.attribute("NameQualifier"), old);
+        assert_eq!(inner.attribute("NameQualifier"), expected_issuer);
     }
     let find_attribute = |name: &str| {
         let mut all = attributes.iter();
@@ -232,7 +232,7 @@ async fn in_response_to_can_be_omitted_from_response_or_subject() {
 /// As in Apereo CAS, metadata can ask for more protection than the definition, and not for less.
 #[tokio::test]
 async fn metadata_can_require_signing_and_encryption() {
-    let attributes = |value: &str| {
+    let metadata_with = |value: &str| {
         let element = |name: &str| {
             format!(
                 "<a:Attribute Name=\"http://shibboleth.net/ns/profiles/{name}\">\
@@ -251,7 +251,7 @@ async fn metadata_can_require_signing_and_encryption() {
         ("true", r#", "signResponses": "FALSE""#, true),
         ("false", r#", "signResponses": "TRUE""#, false),
     ] {
-        let fixture = SamlFixture::with_definition(&attributes(value), fields, vec![]).await;
+        let fixture = SamlFixture::with_definition(&metadata_with(value), fields, vec![]).await;
         let response = exchange(&fixture, &request()).await;
         assert!(
             response.required_child(SIGNATURE, "Signature").is_ok(),

@@ -237,9 +237,9 @@ impl SamlFixture {
         let is_ready = || handle.readiness() == Readiness::Ready;
         self.cluster.wait_until("the node is ready", is_ready).await;
         let before = self.cluster.audit_events(0).len();
-        let started_at = clock::thread_cpu();
+        let started_at = clock::thread_cpu_time();
         let response = self.send_message(&message).await;
-        let elapsed = clock::thread_cpu().saturating_sub(started_at);
+        let elapsed = clock::thread_cpu_time().saturating_sub(started_at);
         assert!(response.status.is_client_error(), "{name}: {response:?}");
         assert_eq!(response.header("location"), "", "{name}");
         let page = &response.body;
@@ -338,8 +338,8 @@ pub(crate) fn encode_redirect(
 }
 
 /// Adds an enveloped signature.
-pub(crate) fn sign_xml(draft: CanonicalXml, key: &SamlCredential) -> String {
-    sign(draft, key).unwrap().into_text()
+pub(crate) fn sign_xml(unsigned: CanonicalXml, key: &SamlCredential) -> String {
+    sign(unsigned, key).unwrap().into_text()
 }
 
 /// Encodes a request for the HTTP-POST binding.

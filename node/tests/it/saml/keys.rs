@@ -10,10 +10,10 @@ const KEYS: &str = "/admin/v1/saml/keys";
 
 async fn post_keys(operators: &AdminRouters, path: &str, body: Value) -> (u16, Value) {
     let path = format!("{KEYS}{path}");
-    let (code, text) = operators
+    let (status, text) = operators
         .request(AdminCaller::Socket, "POST", &path, &body.to_string())
         .await;
-    (code, serde_json::from_str(&text).unwrap_or_default())
+    (status, serde_json::from_str(&text).unwrap_or_default())
 }
 
 /// Returns the id and state of each key.
@@ -22,9 +22,9 @@ async fn list_keys(operators: &AdminRouters) -> Vec<(String, String)> {
     let (_, text) = operators
         .request(AdminCaller::Socket, "GET", path, "")
         .await;
-    let status: Value = serde_json::from_str(&text).unwrap();
+    let report: Value = serde_json::from_str(&text).unwrap();
     let text = |key: &Value, name: &str| key[name].as_str().unwrap().to_owned();
-    let keys = status["keys"].as_array().unwrap().iter();
+    let keys = report["keys"].as_array().unwrap().iter();
     keys.map(|key| (text(key, "id"), text(key, "state")))
         .collect()
 }
@@ -46,8 +46,8 @@ async fn key_cannot_be_retired_while_active_or_referenced() {
     let operators = &cluster.nodes[0].operators;
     let add = async |key: castor_cluster::documents::saml_key::StoredSamlKey| {
         let new = json!({"certificate": key.certificate, "private_key": key.private_key});
-        let (code, response) = post_keys(operators, "", new).await;
-        assert_eq!(code, 200, "{response}");
+        let (status, response) = post_keys(operators, "", new).await;
+        assert_eq!(status, 200, "{response}");
         response["keys"][0].as_str().unwrap().to_owned()
     };
     let (first, second) = (add(stored_sp_key()).await, add(stored_idp_key()).await);
@@ -61,14 +61,14 @@ async fn key_cannot_be_retired_while_active_or_referenced() {
     };
     assert_eq!(states().await, ["active", "published"]);
     let id = |id: &str| json!({ "id": id });
-    let (code, _) = post_keys(operators, "/retire", id(&first)).await;
-    assert_eq!(code, 409, "the active key cannot be retired");
+    let (status, _) = post_keys(operators, "/retire", id(&first)).await;
+    assert_eq!(status, 409, "the active key cannot be retired");
     assert_eq!(post_keys(operators, "/activate", id("x")).await.0, 404);
     assert_eq!(post_keys(operators, "/activate", id(&second)).await.0, 200);
     assert_eq!(states().await, ["published", "active"]);
-    let (code, response) = post_keys(operators, "/retire", id(&first)).await;
+    let (status, response) = post_keys(operators, "/retire", id(&first)).await;
     assert_eq!(
-        code, 409,
+        status, 409,
         "a key that a definition refers to cannot be retired"
     );
     assert!(response.to_string().contains("Wiki"), "{response}");

@@ -138,19 +138,19 @@ async fn unsigned_or_weakly_signed_request_needs_confirmation() {
             .iter()
             .map(|(name, value)| (&**name, &**value))
             .collect();
-        let plain = binding::redirect::build_url(
+        let unsigned_url = binding::redirect::build_url(
             REDIRECT_SLO,
             SamlMessageKind::Request,
             &text,
             Some("back"),
             None,
         );
-        let old = encode_redirect(REDIRECT_SLO, &text, Some("back"), &sp_key());
+        let signed_url = encode_redirect(REDIRECT_SLO, &text, Some("back"), &sp_key());
         let page = match case {
-            "redirect" => fixture.get(&mut browser, &plain.unwrap()).await,
+            "redirect" => fixture.get(&mut browser, &unsigned_url.unwrap()).await,
             "SHA-1" => {
-                let old = old.replace("rsa-sha256", "rsa-sha1");
-                fixture.get(&mut browser, &old).await
+                let signed_url = signed_url.replace("rsa-sha256", "rsa-sha1");
+                fixture.get(&mut browser, &signed_url).await
             }
             _ => fixture.post(&mut browser, POST_SLO, &fields).await,
         };
@@ -361,17 +361,20 @@ async fn definition_controls_logout_response() {
 
 #[tokio::test]
 async fn front_channel_logout_visits_all_sps() {
-    const MANY: usize = 40;
+    const SP_COUNT: usize = 40;
     let by_form = slo_element(binding::POST);
-    let fixture =
-        SamlFixture::with_definition(&aggregate_metadata(&[by_form.as_str(); MANY]), "", vec![])
-            .await;
+    let fixture = SamlFixture::with_definition(
+        &aggregate_metadata(&[by_form.as_str(); SP_COUNT]),
+        "",
+        vec![],
+    )
+    .await;
     let mut browser = Browser::new();
-    for number in 0..MANY {
+    for number in 0..SP_COUNT {
         log_in_to_sp(&fixture, &mut browser, number).await;
     }
     let mut page = fixture.get(&mut browser, "/cas/logout").await;
-    for _ in 0..MANY {
+    for _ in 0..SP_COUNT {
         assert!(extract_message(&page, SamlMessageKind::Request).is(PROTOCOL, "LogoutRequest"));
         let callback = format!("{REDIRECT_SLO}?SAMLResponse=x");
         page = fixture.get(&mut browser, &callback).await;
@@ -435,18 +438,18 @@ async fn failure_to_notify_sp_is_audited() {
 /// metadata.
 #[tokio::test]
 async fn front_channel_is_used_if_soap_endpoint_is_private() {
-    let application = LogoutReceiver::start().await;
+    let receiver = LogoutReceiver::start().await;
     let soap = format!(
         "<SingleLogoutService Binding=\"{}\" Location=\"{}\"/>",
         binding::SOAP,
-        application.url("/slo")
+        receiver.url("/slo")
     );
     let fixture = SamlFixture::start(&(soap + &slo_element(binding::REDIRECT))).await;
     let mut browser = Browser::new();
     log_in(&fixture, &mut browser).await;
     let reply = fixture.get(&mut browser, "/cas/logout").await;
     assert!(decode_redirect(&reply).is(PROTOCOL, "LogoutRequest"));
-    assert_eq!(application.requests().len(), 0);
+    assert_eq!(receiver.requests().len(), 0);
 }
 
 #[tokio::test]
@@ -486,8 +489,8 @@ async fn logout_works_with_imported_name_id() {
     let pseudonym = value.required_child(ASSERTION, "NameID").unwrap();
     assert_eq!(pseudonym.text(), Ok("bm9ib2R5"));
 
-    let draft = logout_request(name, &index, now()).write();
-    let path = encode_redirect(REDIRECT_SLO, draft.text(), None, &sp_key());
+    let logout_xml = logout_request(name, &index, now()).write();
+    let path = encode_redirect(REDIRECT_SLO, logout_xml.text(), None, &sp_key());
     fixture.get(&mut browser, &path).await;
     assert!(!is_logged_in(&fixture, &mut browser).await);
 }

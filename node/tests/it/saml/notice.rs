@@ -225,8 +225,8 @@ async fn without_document_store_notice_is_repeated_but_does_not_block() {
 #[tokio::test]
 async fn force_authn_prompts_once_and_rejects_older_session() {
     let fixture = start_fixture(1, &release_policy(""), &[NOTICE_ON]).await;
-    let (node, mut earlier) = (&fixture.cluster.nodes[0], Browser::new());
-    earlier.log_in(&node.router, "/cas/login").await;
+    let (node, mut older_session) = (&fixture.cluster.nodes[0], Browser::new());
+    older_session.log_in(&node.router, "/cas/login").await;
     let logged_in_at = node.handle.now();
     fixture
         .cluster
@@ -241,8 +241,8 @@ async fn force_authn_prompts_once_and_rejects_older_session() {
     let mut jane = Browser::new();
     let page = fixture.start_sso(&mut jane, &forced).await;
     assert!(is_notice(&page));
-    let response = fixture.confirm_notice(&mut earlier, &page).await;
-    let response = follow(&mut earlier, &[&node.router], response).await;
+    let response = fixture.confirm_notice(&mut older_session, &page).await;
+    let response = follow(&mut older_session, &[&node.router], response).await;
     assert!(response.body.contains("name=\"password\""), "{response:?}");
     assert!(has_assertion(
         &fixture.confirm_notice(&mut jane, &page).await

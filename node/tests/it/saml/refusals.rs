@@ -197,7 +197,7 @@ async fn refusal_details_are_searchable_by_sp() {
 #[tokio::test]
 async fn acs_url_must_be_in_metadata() {
     let fixture = SamlFixture::start("").await;
-    for consumer in [
+    for acs_url in [
         "https://evil.example/acs",
         "https://wiki.example.edu.evil.example/saml/acs",
         "https://wiki.example.edu@evil.example/saml/acs",
@@ -207,14 +207,14 @@ async fn acs_url_must_be_in_metadata() {
     ] {
         fixture
             .assert_rejected(
-                consumer,
-                signed_redirect_with(&[("AssertionConsumerServiceURL", consumer)]),
+                acs_url,
+                signed_redirect_with(&[("AssertionConsumerServiceURL", acs_url)]),
             )
             .await;
         let unsolicited = "/cas/idp/profile/SAML2/Unsolicited/SSO?providerId=";
-        let path = format!("{unsolicited}{}&shire={}", encode(WIKI), encode(consumer));
+        let path = format!("{unsolicited}{}&shire={}", encode(WIKI), encode(acs_url));
         fixture
-            .assert_rejected(consumer, EncodedMessage::Redirect(path))
+            .assert_rejected(acs_url, EncodedMessage::Redirect(path))
             .await;
     }
     let index = [
@@ -358,7 +358,7 @@ async fn hostile_xml_is_rejected_cheaply() {
     server.set_nonblocking(true).unwrap();
     let address = format!("http://{}/", server.local_addr().unwrap());
     let include = "<xi:include xmlns:xi=\"http://www.w3.org/2001/XInclude\" parse=\"text\"";
-    let laughs = "<!ENTITY b \"ha\"><!ENTITY a \"&b;&b;&b;&b;&b;&b;&b;&b;\">";
+    let billion_laughs = "<!ENTITY b \"ha\"><!ENTITY a \"&b;&b;&b;&b;&b;&b;&b;&b;\">";
     let attributes: String = (0..1_500).map(|n| format!(" a{n}=\"\"")).collect();
     let namespaces: String = (0..1_000)
         .map(|n| format!(" xmlns:a{n}=\"u{n}\""))
@@ -387,7 +387,7 @@ async fn hostile_xml_is_rejected_cheaply() {
             "XInclude",
             valid.replace(WIKI, &format!("{include} href=\"{address}\"/>")),
         ),
-        ("billion laughs", doctype(laughs)),
+        ("billion laughs", doctype(billion_laughs)),
         ("depth", "<a>".repeat(8_000)),
         (
             "attributes",

@@ -25,8 +25,8 @@ fn signed_metadata(key: &SamlCredential) -> String {
     let entity = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
         let protocol = [("protocolSupportEnumeration", PROTOCOL.uri)];
         entity.element(METADATA, "SPSSODescriptor", protocol, |role| {
-            let consumer = [("Binding", POST), ("Location", ACS_URL)];
-            role.leaf(METADATA, "AssertionConsumerService", consumer, "");
+            let acs = [("Binding", POST), ("Location", ACS_URL)];
+            role.leaf(METADATA, "AssertionConsumerService", acs, "");
         });
     });
     sign_xml(entity, key)
@@ -50,11 +50,11 @@ async fn refused_acs_url_is_reported_with_metadata_age() {
         SamlFixture::with_remote_metadata(&format!("http://{address}/entities/{{0}}"), certificate)
             .await;
     let mut browser = Browser::new();
-    for (consumer, is_served) in [(ACS_URL, true), ("https://shop.example.edu/new", false)] {
+    for (acs, is_served) in [(ACS_URL, true), ("https://shop.example.edu/new", false)] {
         let destination = url(REDIRECT_SSO);
         let changes = [
             ("Destination", &*destination),
-            ("AssertionConsumerServiceURL", consumer),
+            ("AssertionConsumerServiceURL", acs),
         ];
         let request = request_from(SHOP, &changes);
         let path = encode_redirect(REDIRECT_SSO, request.text(), None, &sp_key());

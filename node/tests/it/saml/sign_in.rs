@@ -53,14 +53,14 @@ async fn unambiguous_deviations_are_tolerated() {
     let destination = url(REDIRECT_SSO);
     let uppercase_host = destination.replace("https://sso.", "https://SSO.");
     let with_port = destination.replace(".edu/", ".edu:443/");
-    let consumer = ACS_URL.replace("https://wiki.example.edu/", "https://WIKI.example.edu:443/");
+    let acs_url = ACS_URL.replace("https://wiki.example.edu/", "https://WIKI.example.edu:443/");
     for change in [
         ("IssueInstant", now.trim_end_matches('Z')),
         ("ForceAuthn", "False"),
         ("IsPassive", "FALSE"),
         ("Destination", &uppercase_host),
         ("Destination", &with_port),
-        ("AssertionConsumerServiceURL", &consumer),
+        ("AssertionConsumerServiceURL", &acs_url),
         ("ID", "4f3a"),
     ] {
         let changes = [("Destination", destination.as_str()), change];

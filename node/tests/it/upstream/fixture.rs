@@ -52,14 +52,15 @@ pub(crate) fn oidc_idp(name: &str, rules: &str) -> String {
 
 /// Returns a definition for `https://NAME.example.edu/` with additional members.
 pub(crate) fn cas_definition(id: u32, name: &str, members: Value) -> &'static str {
-    let mut all = json!({
+    let mut definition = json!({
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": id, "name": name,
         "serviceId": format!("^https://{name}\\.example\\.edu/.*"),
     });
-    all.as_object_mut()
+    definition
+        .as_object_mut()
         .unwrap()
         .extend(members.as_object().unwrap().clone());
-    all.to_string().leak()
+    definition.to_string().leak()
 }
 
 pub(crate) fn login_for(name: &str) -> String {
@@ -181,14 +182,14 @@ impl UpstreamFixture {
     /// claim.
     pub(crate) fn sign_token(&self, name: &str, kind: JwtKind, claims: &Value) -> String {
         let now = Clock::system().wall_ms().as_secs();
-        let mut all = json!({
+        let mut payload = json!({
             "iss": format!("{}/{name}", self.url), "aud": "castor", "iat": now, "exp": now + 60, "sub": "4711",
         });
-        let all = all.as_object_mut().unwrap();
-        all.extend(claims.as_object().unwrap().clone());
-        all.retain(|_, value| !value.is_null());
+        let payload = payload.as_object_mut().unwrap();
+        payload.extend(claims.as_object().unwrap().clone());
+        payload.retain(|_, value| !value.is_null());
         let key = &signing_keys()[1];
-        jws::sign(kind, all, &key.kid, &key.key).unwrap()
+        jws::sign(kind, payload, &key.kid, &key.key).unwrap()
     }
 
     /// Makes the IdP approve the authorization request in `redirect`. Returns the callback path.

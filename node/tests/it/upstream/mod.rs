@@ -6,6 +6,6 @@ mod login_methods;
 mod logout;
 mod names;
 mod oidc;
-mod others;
+mod other_protocols;
 mod quirks;
 pub(crate) mod saml;

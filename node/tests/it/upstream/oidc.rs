@@ -458,7 +458,7 @@ async fn forced_authentication_is_requested_and_verified() {
 #[tokio::test]
 async fn unfinished_logins_are_limited_without_blocking_passwords() {
     let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
-    let starts = fixture.cluster.nodes[0].sso.upstreams.login_limiter();
+    let limiter = fixture.cluster.nodes[0].sso.upstreams.login_limiter();
     let flooder = || Browser::from_address("192.0.2.7:1");
     assert!(
         fixture
@@ -467,7 +467,7 @@ async fn unfinished_logins_are_limited_without_blocking_passwords() {
             .status
             .is_redirection()
     );
-    let admitted = (0..100_000).filter(|_| starts.try_acquire("192.0.2.7".parse().ok(), 0));
+    let admitted = (0..100_000).filter(|_| limiter.try_acquire("192.0.2.7".parse().ok(), 0));
     assert_eq!(admitted.count(), 999);
     assert_refused(
         &fixture.redirect_to_idp(&mut flooder(), "a", LOGIN).await,

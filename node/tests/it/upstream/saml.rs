@@ -158,11 +158,11 @@ fn build_response_with_groups(
             ],
         }),
     };
-    let castor = EncryptionRecipient::from(key!("sp").certificate().clone());
+    let recipient = EncryptionRecipient::from(key!("sp").certificate().clone());
     let protection = ResponseProtection {
         sign_assertion: Some(&idp_key(domain)),
         sign_response: None,
-        encrypt_assertion: Some((&castor, AssertionCipher::ALL[0])),
+        encrypt_assertion: Some((&recipient, AssertionCipher::ALL[0])),
     };
     let text = response.write(protection).unwrap().into_text();
     binding::post::form_fields(SamlMessageKind::Response, &text, None)
@@ -239,7 +239,7 @@ async fn login_restarts_after_idp_page_expires() {
 #[tokio::test(start_paused = true)]
 async fn authn_failed_restarts_login_once_on_possible_timeout() {
     let fixture = UpstreamFixture::with_idps(&idp_config(SINGLE_IDP)).await;
-    for (message, waited_s, restarts, status) in [
+    for (message, waited_secs, restarts, status) in [
         (None, 0, true, 401),
         (Some("Session timed out"), 0, true, 401),
         (Some("Access denied"), 0, false, 401),
@@ -248,7 +248,7 @@ async fn authn_failed_restarts_login_once_on_possible_timeout() {
     ] {
         let mut browser = Browser::new();
         let mut redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
-        tokio::time::sleep(Duration::from_secs(waited_s)).await;
+        tokio::time::sleep(Duration::from_secs(waited_secs)).await;
         if restarts {
             redirect =
                 post_response(&fixture, 0, &mut browser, &authn_failed(&redirect, message)).await;

@@ -81,8 +81,8 @@ impl PgtCallback {
     /// Returns the request lines received so far.
     pub(crate) fn requests(&self) -> Vec<String> {
         let requests = self.requests.lock().unwrap();
-        let first = |request: &String| request.lines().next().unwrap().to_owned();
-        requests.iter().map(first).collect()
+        let request_line = |request: &String| request.lines().next().unwrap().to_owned();
+        requests.iter().map(request_line).collect()
     }
 
     /// Returns a query parameter of the latest request.

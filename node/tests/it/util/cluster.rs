@@ -228,7 +228,7 @@ impl TestCluster {
             let preflight = load_config(index, &files, options);
             let (metrics, any_port) = (Metrics::new(1).unwrap(), ([127, 0, 0, 1], 0).into());
             let (mut net, mut parts) =
-                replica::plan(&preflight, any_port, metrics.registry()).unwrap();
+                replica::build_replica_parts(&preflight, any_port, metrics.registry()).unwrap();
             net.listen = any_port;
             net.seeds = replicas
                 .iter()
@@ -238,8 +238,8 @@ impl TestCluster {
             parts.silent_seeds = net.seeds.len();
             let (member, identity) = (net.me.clone(), Arc::clone(&preflight.identity));
             let replica = driver::Cluster::run(net, identity, parts).await.unwrap();
-            let (handle, present) = (replica.handle().clone(), Arc::clone(replica.network()));
-            let assembly = common::assemble_node(&preflight, handle, Some(present), metrics, true);
+            let (handle, network) = (replica.handle().clone(), Arc::clone(replica.network()));
+            let assembly = common::assemble_node(&preflight, handle, Some(network), metrics, true);
             let node = build_node(assembly, preflight, member, mpsc::channel(1).0, options);
             wait_until("the node is ready", || {
                 node.handle.readiness() == Readiness::Ready
@@ -374,17 +374,19 @@ pub(crate) async fn eventually<T>(
 }
 
 fn load_config(index: usize, files: &ClusterFiles, options: &ClusterOptions) -> NodeInputs {
-    let set = options.settings.iter();
-    let set = set.map(|(key, value)| format!("{key}={value}")).collect();
+    let overrides = options.settings.iter();
+    let overrides = overrides
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     let token = if options.without_token {
         String::new()
     } else {
         format!("token = \"{TOKEN}\"\n")
     };
-    let mut preflight = files.load_node_config(&format!("n{index}"), &(token + CONFIG), set);
+    let mut preflight = files.load_node_config(&format!("n{index}"), &(token + CONFIG), overrides);
     let sources = options.attribute_sources.iter();
     let sources = sources.map(|source| Arc::new(AttributeResolver::open(source).unwrap()));
-    preflight.sources = sources.collect();
+    preflight.attribute_sources = sources.collect();
     preflight
 }
 
@@ -427,7 +429,9 @@ fn build_node(
     options: &ClusterOptions,
 ) -> TestNode {
     let Assembly {
-        shared, routers, ..
+        components,
+        routers,
+        ..
     } = assembly;
     let handlers = routers.sso.authn.handlers();
     if !options.authenticators.is_empty() {
@@ -445,14 +449,14 @@ fn build_node(
             socket: routers.admin,
             help_desk: routers.help_desk,
         },
-        handle: shared.handle,
+        handle: components.handle,
         sso: routers.sso,
-        tickets: shared.tickets,
-        saml: shared.saml,
-        oidc: shared.oidc,
-        metrics: shared.metrics.registry().clone(),
+        tickets: components.tickets,
+        saml: components.saml,
+        oidc: components.oidc,
+        metrics: components.metrics.registry().clone(),
         member,
-        documents: shared.documents,
+        documents: components.documents,
         audit_file: preflight.loaded.config.audit.file.unwrap(),
         inject,
     }

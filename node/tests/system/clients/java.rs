@@ -17,9 +17,9 @@ use crate::support::program::{ExternalProcess, client_file, free_ports, installe
 use crate::support::visitor::Visitor;
 
 /// The filter in the manual's settings that depends on the protocol.
-const VALIDATION: &str = "Cas30ProxyReceivingTicketValidationFilter";
+const VALIDATION_FILTER: &str = "Cas30ProxyReceivingTicketValidationFilter";
 
-const END_OF_VALIDATION: &str = "Cas30ProxyReceivingTicketValidationFilter</filter-class>";
+const VALIDATION_FILTER_END: &str = "Cas30ProxyReceivingTicketValidationFilter</filter-class>";
 
 /// The example application of the manual.
 const WIKI: &str = "https://wiki.example.org";
@@ -94,14 +94,17 @@ fn variants(config: &str, callback: &str) -> Vec<(&'static str, String)> {
     };
     let filter = |class| {
         (
-            VALIDATION,
+            VALIDATION_FILTER,
             assert_documented("Java CAS client", class).to_owned(),
         )
     };
     let in_filter = |name, value| {
         assert_documented("Java CAS client", name);
         let added = parameter("init-param", name, value);
-        (END_OF_VALIDATION, END_OF_VALIDATION.to_owned() + &added)
+        (
+            VALIDATION_FILTER_END,
+            VALIDATION_FILTER_END.to_owned() + &added,
+        )
     };
     let mapping = |name| {
         format!(

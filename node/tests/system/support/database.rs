@@ -40,14 +40,14 @@ impl TestDatabase {
             .collect();
         versions.sort();
         let bin_dir = versions.pop().expect("a version of PostgreSQL");
-        let (data, config) = (folder.path().join("data"), folder.path().join("sql"));
+        let (data, script_file) = (folder.path().join("data"), folder.path().join("sql"));
         let pg_command = |command: &str| command_as_postgres(&bin_dir.join(command));
         if rustix::process::geteuid().is_root() {
-            let owner = Command::new("chown")
+            let chown = Command::new("chown")
                 .args(["-R", "postgres"])
                 .arg(folder.path())
                 .output();
-            assert_success(owner.expect("run chown"));
+            assert_success(chown.expect("run chown"));
         }
         let mut init = pg_command("initdb");
         init.args([
@@ -63,12 +63,12 @@ impl TestDatabase {
              GRANT SELECT ON ALL TABLES IN SCHEMA public TO {USER};\n"
         );
         // PostgreSQL's single-user mode needs an empty line after each command.
-        fs::write(&config, script.replace('\n', "\n\n")).expect("write a file");
+        fs::write(&script_file, script.replace('\n', "\n\n")).expect("write a file");
         let mut load = pg_command("postgres");
         load.args(["--single", "-j", "-D"])
             .arg(&data)
             .arg("postgres");
-        load.stdin(fs::File::open(&config).expect("open the SQL script"));
+        load.stdin(fs::File::open(&script_file).expect("open the SQL script"));
         assert_success(load.output().expect("run postgres"));
         let mut command = pg_command("postgres");
         let path = |name: &str| folder.path().join(name).display().to_string();

@@ -71,13 +71,13 @@ pub(crate) fn run_under_load(
         done.store(true, Ordering::Relaxed);
         let stats = all
             .into_iter()
-            .map(|next| next.join().expect("the load thread did not panic"));
-        stats.fold(LoadStats::default(), |all, next| LoadStats {
-            requests: all.requests + next.requests,
-            failed: all.failed + next.failed,
-            failed_logins: all.failed_logins + next.failed_logins,
-            lost_sessions: all.lost_sessions + next.lost_sessions,
-            double_validations: all.double_validations + next.double_validations,
+            .map(|worker| worker.join().expect("the load thread did not panic"));
+        stats.fold(LoadStats::default(), |all, worker| LoadStats {
+            requests: all.requests + worker.requests,
+            failed: all.failed + worker.failed,
+            failed_logins: all.failed_logins + worker.failed_logins,
+            lost_sessions: all.lost_sessions + worker.lost_sessions,
+            double_validations: all.double_validations + worker.double_validations,
         })
     })
 }

@@ -76,8 +76,8 @@ impl ExternalProcess {
         }
         let log = folder.join("output.log");
         let output = File::create(&log).expect("a log file");
-        let errors = output.try_clone().expect("clone the log handle");
-        wrapper.stdin(Stdio::null()).stdout(output).stderr(errors);
+        let stderr = output.try_clone().expect("clone the log handle");
+        wrapper.stdin(Stdio::null()).stdout(output).stderr(stderr);
         // A process group of its own, so that its children can be ended with it.
         let child = wrapper.process_group(0).spawn();
         let child = child.unwrap_or_else(|error| {

@@ -17,14 +17,15 @@ const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 /// users of another.
 pub(super) fn trusted_attributes(
     provider: &UpstreamProvider,
-    remote: &RemoteIdp,
+    idp: &RemoteIdp,
     assertion: &ValidatedAssertion,
 ) -> Attributes {
     let is_federation = provider.settings.is_federation();
-    let is_in_scope = |value: &String| scope(value).is_some_and(|scope| remote.owns_scope(scope));
+    let is_in_scope = |value: &String| scope(value).is_some_and(|scope| idp.owns_scope(scope));
     let is_trusted = |name: &str, value: &String| {
-        let is_checked = is_scoped(name) && (is_federation || remote.has_scopes());
-        !(is_checked || is_federation && name == provider.settings.user) || is_in_scope(value)
+        let needs_scope_check = is_scoped(name) && (is_federation || idp.has_scopes());
+        !(needs_scope_check || is_federation && name == provider.settings.user)
+            || is_in_scope(value)
     };
     let mut attributes = Attributes::new();
     let mut add = |name: &str, values: &mut dyn Iterator<Item = &String>| {
@@ -53,11 +54,11 @@ pub(super) fn trusted_attributes(
         if claim == NAME_ID || received.clone().any(|(name, _)| name == claim) {
             continue;
         }
-        let has_official = received
+        let has_standard_name = received
             .clone()
             .any(|(name, _)| is_same_attribute(name, claim));
         let matches_claim = |name: &String| {
-            if has_official {
+            if has_standard_name {
                 is_same_attribute(name, claim)
             } else {
                 assertion

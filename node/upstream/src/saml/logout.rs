@@ -1,7 +1,7 @@
 //! Sends logout requests to a SAML IdP, and verifies the IdP's signed logout requests.
 
 use castor_saml::address;
-use castor_saml::binding::redirect::RedirectMessage;
+use castor_saml::binding::redirect::DecodedMessage;
 use castor_saml::binding::{self, POST, REDIRECT, SamlMessageKind};
 use castor_saml::message::{LogoutRequest, LogoutResponse, NameId, SamlStatus, ValidatedAssertion};
 use castor_saml::metadata::RemoteIdp;
@@ -28,12 +28,12 @@ const MAX_SESSION_INDEXES: usize = 32;
 /// local session.
 pub(super) fn remote_session(
     provider: &UpstreamProvider,
-    remote: &RemoteIdp,
+    idp: &RemoteIdp,
     assertion: &ValidatedAssertion,
 ) -> (RemoteSession, Vec<String>) {
     let mut aliases = Vec::new();
     let name_id = assertion.name_id.clone().map(|id| {
-        let (entity, index) = (&remote.entity_id, assertion.session_index.as_ref());
+        let (entity, index) = (&idp.entity_id, assertion.session_index.as_ref());
         aliases.push(provider.alias(&[entity, &id.value]));
         aliases.extend(index.map(|index| provider.alias(&[entity, &id.value, index])));
         (
@@ -42,7 +42,7 @@ pub(super) fn remote_session(
         )
     });
     let session = RemoteSession {
-        entity: Some(remote.entity_id.clone()),
+        entity: Some(idp.entity_id.clone()),
         name_id,
         hint: assertion.session_index.clone(),
     };
@@ -52,13 +52,13 @@ pub(super) fn remote_session(
 fn decode_message(
     kind: SamlMessageKind,
     message: &CallbackMessage<'_>,
-) -> Result<RedirectMessage, UpstreamError> {
+) -> Result<DecodedMessage, UpstreamError> {
     if !message.is_posted {
         return binding::redirect::decode(message.query).map_err(invalid);
     }
     let text = message.single(kind.parameter()).unwrap_or_default();
     let relay_state = message.single("RelayState");
-    Ok(RedirectMessage {
+    Ok(DecodedMessage {
         kind,
         message: binding::post::decode(kind, text, relay_state).map_err(invalid)?,
         relay_state: relay_state.map(str::to_owned),
@@ -82,12 +82,12 @@ impl SamlUpstream {
         session: &RemoteSession,
         id: &str,
     ) -> Result<Option<BrowserMessage>, UpstreamError> {
-        let remote = self
+        let idp = self
             .metadata
             .find(context, session.entity.as_deref(), Freshness::Any)
             .await?;
         let Some((endpoint, name_id)) =
-            preferred_endpoint(&remote.logout_services).zip(session.name_id.clone())
+            preferred_endpoint(&idp.logout_services).zip(session.name_id.clone())
         else {
             return Ok(None);
         };
@@ -127,23 +127,23 @@ impl SamlUpstream {
             .required_child(ASSERTION, "Issuer")
             .and_then(Element::text);
         let issuer = Some(issuer.map_err(invalid)?).filter(|id| id.len() <= MAX_ENTITY_ID_BYTES);
-        let check = |remote: &RemoteIdp| match &received.signature {
-            Some(signature) => signature.verify(&remote.signing, Sha1Policy::Deny),
-            None => verify(&root, &remote.signing, Sha1Policy::Deny),
+        let check = |idp: &RemoteIdp| match &received.signature {
+            Some(signature) => signature.verify(&idp.signing, Sha1Policy::Deny),
+            None => verify(&root, &idp.signing, Sha1Policy::Deny),
         };
-        let mut remote = self.metadata.find(context, issuer, Freshness::Any).await?;
-        if check(&remote).is_err() {
-            remote = self
+        let mut idp = self.metadata.find(context, issuer, Freshness::Any).await?;
+        if check(&idp).is_err() {
+            idp = self
                 .metadata
                 .find(context, issuer, Freshness::Newer)
                 .await?;
-            check(&remote).map_err(invalid)?;
+            check(&idp).map_err(invalid)?;
         }
         // Decrypt only after the signature is verified.
         let request = LogoutRequest::parse_with_keys(&root, &self.keys).map_err(invalid)?;
         let header = &request.header;
-        check_logout_request(&request, &remote, provider, context)?;
-        let (entity, name) = (remote.entity_id.as_str(), request.name_id.value.as_str());
+        check_logout_request(&request, &idp, provider, context)?;
+        let (entity, name) = (idp.entity_id.as_str(), request.name_id.value.as_str());
         let indexes = request.session_indexes.iter().take(MAX_SESSION_INDEXES);
         let mut aliases: Vec<_> = indexes
             .map(|index| provider.alias(&[entity, name, index]))
@@ -154,16 +154,16 @@ impl SamlUpstream {
         // Prefer the same binding: a POST may come from the IdP's server, which would follow a
         // redirect.
         let binding = if message.is_posted { POST } else { REDIRECT };
-        let same_binding = remote
+        let same_binding = idp
             .logout_services
             .iter()
             .find(|endpoint| endpoint.binding == binding);
-        let answer = same_binding
-            .or_else(|| preferred_endpoint(&remote.logout_services))
+        let encoded_response = same_binding
+            .or_else(|| preferred_endpoint(&idp.logout_services))
             .map(|endpoint| {
-                let to = endpoint.response_url();
+                let destination = endpoint.response_url();
                 let response = LogoutResponse {
-                    header: self.header(provider, context, format!("_{id}"), to),
+                    header: self.header(provider, context, format!("_{id}"), destination),
                     in_response_to: Some(header.id.clone()),
                     status: SamlStatus::SUCCESS,
                     signed: false,
@@ -171,13 +171,13 @@ impl SamlUpstream {
                 let relay_state = received.relay_state.as_deref();
                 self.sign_and_encode(
                     &endpoint.binding,
-                    to,
+                    destination,
                     SamlMessageKind::Response,
                     response.write(),
                     relay_state,
                 )
             });
-        let response = answer.transpose()?;
+        let response = encoded_response.transpose()?;
         Ok(UpstreamLogout { aliases, response })
     }
 }
@@ -185,7 +185,7 @@ impl SamlUpstream {
 /// Checks the issuer, destination and age of a request.
 fn check_logout_request(
     request: &LogoutRequest,
-    remote: &RemoteIdp,
+    idp: &RemoteIdp,
     provider: &UpstreamProvider,
     context: &UpstreamContext<'_>,
 ) -> Result<(), UpstreamError> {
@@ -194,12 +194,12 @@ fn check_logout_request(
         provider.logout_url(context.base_url),
         provider.return_url(context.base_url),
     ];
-    let is_allowed = |to: &String| {
+    let is_allowed = |destination: &String| {
         allowed
             .iter()
-            .any(|allowed| address::is_same_url(allowed, to))
+            .any(|allowed| address::is_same_url(allowed, destination))
     };
-    if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_allowed) {
+    if header.issuer != idp.entity_id || !header.destination.as_ref().is_some_and(is_allowed) {
         return Err(invalid(
             "the request is from another IdP, or for another URL",
         ));

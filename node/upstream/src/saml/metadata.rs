@@ -207,9 +207,9 @@ impl IdpMetadataSource {
         entity: Option<&str>,
         now: Timestamp,
     ) -> Result<Arc<RemoteIdp>, UpstreamError> {
-        let is_member = self.settings.discovery_url.is_some();
+        let is_federation = self.settings.discovery_url.is_some();
         let refuse = |detail: &str| {
-            if is_member {
+            if is_federation {
                 UpstreamErrorKind::NotAllowed
                     .with_detail(format!("{}: {detail}", entity.unwrap_or_default()))
             } else {
@@ -218,7 +218,7 @@ impl IdpMetadataSource {
         };
         let mut providers = metadata.providers.iter();
         let idp = match entity {
-            Some(entity) => providers.find(|item| item.entity_id == entity),
+            Some(entity) => providers.find(|candidate| candidate.entity_id == entity),
             None if providers.len() > 1 => {
                 return Err(refuse(
                     "the metadata has several IdPs; select one with saml.provider",
@@ -231,17 +231,22 @@ impl IdpMetadataSource {
             return Err(invalid("the metadata has expired; get a current copy"));
         }
         let required = &self.settings.categories;
-        if !required.is_empty() && !idp.categories.iter().any(|item| required.contains(item)) {
+        if !required.is_empty()
+            && !idp
+                .categories
+                .iter()
+                .any(|candidate| required.contains(candidate))
+        {
             return Err(refuse("it has none of saml.categories"));
         }
-        if is_member && idp.is_hidden {
+        if is_federation && idp.is_hidden {
             return Err(refuse("it is hidden from discovery"));
         }
         let discovery_url = self.settings.discovery_url.as_deref();
         let mut endpoints = idp.sso_services.iter().chain(&idp.logout_services);
-        if endpoints.all(|item| {
-            is_allowed_endpoint(&item.location, discovery_url)
-                && is_allowed_endpoint(item.response_url(), discovery_url)
+        if endpoints.all(|candidate| {
+            is_allowed_endpoint(&candidate.location, discovery_url)
+                && is_allowed_endpoint(candidate.response_url(), discovery_url)
         }) {
             Ok(Arc::clone(idp))
         } else {

@@ -98,12 +98,12 @@ impl SamlUpstream {
         provider: &UpstreamProvider,
         context: &UpstreamContext<'_>,
         id: String,
-        to: &str,
+        destination: &str,
     ) -> MessageHeader {
         MessageHeader {
             id,
             issue_instant: context.now,
-            destination: Some(to.to_owned()),
+            destination: Some(destination.to_owned()),
             issuer: self.entity_id(provider, context.base_url),
         }
     }
@@ -112,9 +112,9 @@ impl SamlUpstream {
     fn sign_and_encode(
         &self,
         binding: &str,
-        to: &str,
+        destination: &str,
         kind: SamlMessageKind,
-        draft: CanonicalXml,
+        unsigned: CanonicalXml,
         relay_state: Option<&str>,
     ) -> Result<BrowserMessage, UpstreamError> {
         let key = self
@@ -122,12 +122,18 @@ impl SamlUpstream {
             .first()
             .ok_or_else(|| invalid("there is no signing key"))?;
         if binding == REDIRECT {
-            let url = binding::redirect::build_url(to, kind, draft.text(), relay_state, Some(key));
+            let url = binding::redirect::build_url(
+                destination,
+                kind,
+                unsigned.text(),
+                relay_state,
+                Some(key),
+            );
             return url.map(BrowserMessage::from).map_err(invalid);
         }
-        let signed = sign(draft, key).map_err(invalid)?;
+        let signed = sign(unsigned, key).map_err(invalid)?;
         Ok(BrowserMessage {
-            url: to.to_owned(),
+            url: destination.to_owned(),
             form: binding::post::form_fields(kind, signed.text(), relay_state),
         })
     }
@@ -150,11 +156,11 @@ impl SamlUpstream {
             ];
             return Ok(add_query(url, &fields).into());
         }
-        let remote = self
+        let idp = self
             .metadata
             .find(context, request.entity.as_deref(), Freshness::Any)
             .await?;
-        let endpoint = preferred_endpoint(&remote.sso_services);
+        let endpoint = preferred_endpoint(&idp.sso_services);
         let endpoint =
             endpoint.ok_or_else(|| invalid("the metadata has no SingleSignOnService URL"))?;
         let message = AuthnRequest {
@@ -214,11 +220,11 @@ impl SamlUpstream {
             self.metadata
                 .find(context, request.entity.as_deref(), freshness)
         };
-        let check = |remote: &RemoteIdp| {
+        let check = |idp: &RemoteIdp| {
             let verify = |style| {
                 let expected = ResponseExpectations {
-                    issuer: &remote.entity_id,
-                    certificates: &remote.signing,
+                    issuer: &idp.entity_id,
+                    certificates: &idp.signing,
                     destination: &provider.return_url_in_style(context.base_url, style),
                     audience: &self.entity_id(provider, context.base_url),
                     now: context.now,
@@ -241,14 +247,14 @@ impl SamlUpstream {
                 (result, _) => result,
             }
         };
-        let mut remote = find(Freshness::Any).await?;
-        let mut result = check(&remote);
+        let mut idp = find(Freshness::Any).await?;
+        let mut result = check(&idp);
         if result
             .as_ref()
             .is_err_and(ResponseValidationError::is_unknown_key)
         {
-            remote = find(Freshness::Newer).await?;
-            result = check(&remote);
+            idp = find(Freshness::Newer).await?;
+            result = check(&idp);
         }
         let assertion = result.map_err(|error| match error {
             ResponseValidationError::ErrorStatus(status) => {
@@ -262,17 +268,17 @@ impl SamlUpstream {
         // Keycloak reports the time of its response even for an old session, so only an earlier
         // time is meaningful.
         let is_past = |time: &Timestamp| context.now.duration_since(*time) > provider.skew();
-        let (session, aliases) = logout::remote_session(provider, &remote, &assertion);
+        let (session, aliases) = logout::remote_session(provider, &idp, &assertion);
         Ok(UpstreamClaims {
-            incomplete: None,
-            attributes: attributes::trusted_attributes(provider, &remote, &assertion),
-            context: Some(assertion.authn_context).filter(|class| !class.is_empty()),
+            lookup_error: None,
+            attributes: attributes::trusted_attributes(provider, &idp, &assertion),
+            authn_context: Some(assertion.authn_context).filter(|class| !class.is_empty()),
             authenticated_at: Some(assertion.authn_instant)
                 .filter(|time| request.force || is_past(time)),
             is_mail_unverified: false,
             session,
             aliases,
-            support_contact: remote.contact.clone(),
+            support_contact: idp.contact.clone(),
         })
     }
 
@@ -288,7 +294,7 @@ impl SamlUpstream {
             .map(|key| key.certificate().clone())
             .collect();
         let return_url = provider.return_url_in_style(base_url, CallbackUrlStyle::Path);
-        let user = attribute_names::short_name(&provider.settings.user);
+        let user = attribute_names::to_friendly_name(&provider.settings.user);
         let is_uri = |name: &&str| name.contains(':');
         let claims = provider.referenced_claims().into_iter();
         let requested = claims
@@ -330,7 +336,7 @@ fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) 
         None => format!("{:?}", status.code),
     };
     let message = status.message.as_deref().unwrap_or(&code);
-    let cause = match status.detail {
+    let kind = match status.detail {
         Some(SamlStatusDetail::NoAuthnContext) => UpstreamErrorKind::ContextUnsupported,
         _ if crate::exchange::is_cancellation(message) => UpstreamErrorKind::Cancelled,
         // Not every IdP reports that the requested context was the problem.
@@ -339,9 +345,9 @@ fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) 
         }
         _ => UpstreamErrorKind::Refused,
     };
-    let failure = cause.with_detail(format!("the IdP returned {code}: {message}"));
+    let failure = kind.with_detail(format!("the IdP returned {code}: {message}"));
     UpstreamError {
-        may_be_timeout: cause == UpstreamErrorKind::Refused
+        may_be_timeout: kind == UpstreamErrorKind::Refused
             && may_be_timeout(
                 status,
                 castor_util::clock::from_timestamp(now).millis_since(request.started_at),

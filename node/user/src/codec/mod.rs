@@ -281,7 +281,7 @@ fn decode_unknown(data: &str) -> Option<UnknownAttribute> {
     Some(UnknownAttribute {
         name: name.to_owned(),
         cause,
-        results: results.to_owned(),
+        condition_results: results.to_owned(),
     })
 }
 
@@ -292,7 +292,10 @@ fn encode_unknown(unknown: &UnknownAttribute) -> String {
         UnknownCause::Truncated => "truncated",
         UnknownCause::SourceDown => "down",
     };
-    format!("{UNKNOWN}{cause}:{}:{}", unknown.results, unknown.name)
+    format!(
+        "{UNKNOWN}{cause}:{}:{}",
+        unknown.condition_results, unknown.name
+    )
 }
 
 /// Returns all entries that are not attributes.

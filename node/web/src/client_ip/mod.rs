@@ -78,18 +78,18 @@ pub fn resolve_client(
 fn forwarded_for(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
     let hops = lines.flat_map(|line| line.to_str().unwrap_or("?").rsplit(','));
-    let mut nearest = None;
+    let mut last_valid = None;
     for hop in hops.take(MAX_HOPS) {
         // A trusted proxy never writes a malformed address, so use the last valid one.
         let Some(address) = parse_hop(hop.trim()) else {
-            return nearest;
+            return last_valid;
         };
-        nearest = Some(address);
+        last_valid = Some(address);
         if !is_trusted(address) {
-            return nearest;
+            return last_valid;
         }
     }
-    nearest
+    last_valid
 }
 
 /// Parses an address. Some proxies add a port or brackets.

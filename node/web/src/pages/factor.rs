@@ -24,7 +24,7 @@ pub struct FactorPage {
     /// nor enroll it.
     pub views: Vec<(&'static str, FactorView)>,
     /// Whether the user has recovery codes.
-    pub recovery: bool,
+    pub has_recovery_codes: bool,
     /// Whether the user has a bypass code.
     pub has_bypass_code: bool,
     /// Whether the user has to enter an enrollment code from the help desk.
@@ -189,7 +189,7 @@ impl FactorPage {
             attempt => self.attempt.as_str(),
             username => self.username.as_str(),
             wanted,
-            recovery => self.recovery,
+            recovery => self.has_recovery_codes,
             day_pass => self.has_bypass_code,
             pass => self.needs_enrollment_code,
             lacks_pass => self.enrollment_code_expired,

@@ -118,9 +118,9 @@ mod tests {
         };
         let html = renderer().render_english(&Page::LoggedOut(Box::new(page.clone())));
         let url = "https://a.edu/?callback=castor&amp;logoutRequest=x%3D";
-        let slashes = url.replace('/', "&#x2f;");
+        let escaped_url = url.replace('/', "&#x2f;");
         assert!(
-            [url, &slashes]
+            [url, &escaped_url]
                 .iter()
                 .any(|url| html.contains(&format!("src=\"{url}\""))
                     && html.contains(&format!("href=\"{url}\""))),

@@ -222,7 +222,7 @@ pub(super) fn sample_factor() -> FactorPage {
             ),
             ("duo", FactorView(context! { is_offered => true })),
         ],
-        recovery: true,
+        has_recovery_codes: true,
         has_bypass_code: true,
         needs_enrollment_code: true,
         enrollment_code_expired: false,

@@ -6,7 +6,7 @@ use castor_proto::ticket::TicketBody;
 /// Decodes `bytes` as one body.
 pub fn body(bytes: &[u8]) {
     let max_bytes = 4 * MAX_DECODE_BYTES + 64 * bytes.len();
-    let Ok(body) = super::within(max_bytes, || TicketBody::decode(bytes)) else {
+    let Ok(body) = super::with_memory_limit(max_bytes, || TicketBody::decode(bytes)) else {
         return;
     };
     assert_eq!(body.id.kind(), Some(body.kind()));

@@ -12,7 +12,8 @@ pub fn entry(bytes: &[u8]) {
     };
     let (first, second) = rest.split_at(rest.len() * usize::from(split % 17) / 16);
     let max_bytes = 3 * MAX_DECODE_BYTES + 64 * bytes.len();
-    let decode = |bytes: &[u8]| super::within(max_bytes, || codec::decode::<Entry>(bytes)).ok();
+    let decode =
+        |bytes: &[u8]| super::with_memory_limit(max_bytes, || codec::decode::<Entry>(bytes)).ok();
     let (first, second) = (decode(first), decode(second));
     for entry in [&first, &second].into_iter().flatten() {
         let encoded = codec::encode(entry);

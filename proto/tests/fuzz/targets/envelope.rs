@@ -28,7 +28,7 @@ pub fn envelope(bytes: &[u8]) {
         link: &[0; 32],
     };
     let key = signer.public_key();
-    let opened = super::within(2 * bytes.len() + 4_096, || {
+    let opened = super::with_memory_limit(2 * bytes.len() + 4_096, || {
         open_envelope(bytes.to_vec(), &ring, &key, &expected)
     });
     assert_eq!(opened.is_ok(), bytes == GENUINE, "{opened:?}");
@@ -50,7 +50,7 @@ pub fn envelope(bytes: &[u8]) {
     let opened = open_envelope(sealed.clone(), &ring, &key, &expected)
         .expect("a freshly sealed envelope opens");
     assert_eq!(&*opened.payload, bytes);
-    let changed = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % sealed.len();
-    sealed[changed] ^= 1;
+    let flip_offset = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % sealed.len();
+    sealed[flip_offset] ^= 1;
     assert!(open_envelope(sealed.clone(), &ring, &key, &expected).is_err());
 }

@@ -8,7 +8,7 @@ pub fn frame(bytes: &[u8]) {
         return;
     };
     let mut rewritten = Vec::new();
-    let error = super::within(8 * stream.len() + 4_096, || {
+    let error = super::with_memory_limit(8 * stream.len() + 4_096, || {
         let mut decoder = FrameDecoder::new();
         for chunk in stream.chunks(usize::from(*size).max(1)) {
             decoder.push(chunk);

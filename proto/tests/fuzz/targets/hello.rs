@@ -30,7 +30,7 @@ pub fn hello(bytes: &[u8]) {
 
 fn round_trip<T: Encode + Decode + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> Option<T> {
     let max_bytes = 2 * MAX_DECODE_BYTES + 64 * bytes.len();
-    let value = super::within(max_bytes, || codec::decode::<T>(bytes)).ok()?;
+    let value = super::with_memory_limit(max_bytes, || codec::decode::<T>(bytes)).ok()?;
     assert_eq!(
         codec::decode::<T>(&codec::encode(&value)).as_ref(),
         Ok(&value)

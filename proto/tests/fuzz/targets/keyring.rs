@@ -7,7 +7,7 @@ pub fn keyring(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    match super::within(8 * bytes.len() + 16_384, || KeyRing::parse(text)) {
+    match super::with_memory_limit(8 * bytes.len() + 16_384, || KeyRing::parse(text)) {
         Ok(ring) => {
             let formatted = ring.format();
             let reparsed = KeyRing::parse(&formatted).expect("a formatted key ring parses");

@@ -9,7 +9,7 @@ pub type Target = fn(&[u8]);
 static MEMORY: PeakAlloc = PeakAlloc;
 
 /// Runs `work`, and asserts that memory use never grows by more than `max_bytes`.
-pub fn within<T>(max_bytes: usize, work: impl FnOnce() -> T) -> T {
+pub fn with_memory_limit<T>(max_bytes: usize, work: impl FnOnce() -> T) -> T {
     MEMORY.reset_peak_usage();
     let before = MEMORY.current_usage();
     let result = work();

@@ -9,7 +9,7 @@ pub fn messages(bytes: &[u8]) {
     // Each length may allocate `MAX_DECODE_BYTES`, and lengths nest three deep. Decoded data takes
     // up to 64 times its encoded size, because an empty string is only one byte on the wire.
     let max_bytes = 4 * MAX_DECODE_BYTES + 64 * bytes.len();
-    let decoded = super::within(max_bytes, || codec::decode::<Vec<PeerMessage>>(bytes));
+    let decoded = super::with_memory_limit(max_bytes, || codec::decode::<Vec<PeerMessage>>(bytes));
     let Ok(messages) = decoded else {
         return;
     };

@@ -22,7 +22,7 @@ pub use envelope::envelope;
 pub use frame::frame;
 pub use hello::hello;
 pub use keyring::keyring;
-pub use memory::{Target, within};
+pub use memory::{Target, with_memory_limit};
 pub use messages::messages;
 pub use names::names;
 pub use sealed::sealed;

@@ -12,7 +12,7 @@ pub fn sealed(bytes: &[u8]) {
     let ring = KeyRing::parse(RING).expect("valid key ring");
     let max_bytes = 4 * bytes.len() + 4_096;
     if let Ok(text) = std::str::from_utf8(bytes) {
-        if let Ok(value) = super::within(max_bytes, || SealedValue::from_text(text)) {
+        if let Ok(value) = super::with_memory_limit(max_bytes, || SealedValue::from_text(text)) {
             assert_eq!(value.to_text(), text, "the encoding must be canonical");
         }
         if let Some(decoded) = base64url::decode(text) {
@@ -23,11 +23,11 @@ pub fn sealed(bytes: &[u8]) {
         base64url::decode(&base64url::encode(bytes)).as_deref(),
         Some(bytes)
     );
-    let Ok(value) = super::within(max_bytes, || SealedValue::from_bytes(bytes)) else {
+    let Ok(value) = super::with_memory_limit(max_bytes, || SealedValue::from_bytes(bytes)) else {
         return;
     };
     assert_eq!(value.to_bytes(), bytes);
-    let opened = super::within(max_bytes, || {
+    let opened = super::with_memory_limit(max_bytes, || {
         value.open(&ring, KeyPurpose::Cookie, b"context")
     });
     assert_eq!(

@@ -7,7 +7,7 @@ pub fn ticket_id(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    let Ok(id) = super::within(4_096, || TicketId::parse(text)) else {
+    let Ok(id) = super::with_memory_limit(4_096, || TicketId::parse(text)) else {
         return;
     };
     assert_eq!(id.as_str(), text);

@@ -89,7 +89,7 @@ impl Engine {
         let is_cut_off = |peer: &Peer| {
             peer.gossip == GossipLiveness::Alive
                 && !peer.fenced
-                && !(peer.link && peer.inbound.started)
+                && !(peer.is_linked && peer.inbound.started)
         };
         let due = self.now.mono >= self.next_indirect_repair && self.bootstrap.is_done();
         if !due || !self.peers.iter().any(is_cut_off) {
@@ -132,7 +132,7 @@ impl Engine {
     /// but does not report the result, so only this node's comparison proves that the gap is closed
     /// (rule 18).
     pub(crate) fn repair_gap(&mut self, peer: &Member) {
-        let has_gap = |state: &Peer| state.out.gap.is_some() && state.is_serving();
+        let has_gap = |state: &Peer| state.outbound.gap.is_some() && state.is_serving();
         if self.peers.by_member(peer).is_some_and(has_gap) {
             self.repair_with(peer);
         }
@@ -141,7 +141,7 @@ impl Engine {
     /// Closes the gaps that were open when the finished comparison started.
     fn close_gaps(&mut self, op: &CompareOp) {
         if let Some(peer) = self.peers.by_member_mut(&op.descent.peer) {
-            peer.out
+            peer.outbound
                 .gap
                 .take_if(|gap| Some(gap.number) == op.outbound_gap);
             peer.inbound.closed_gaps = peer.inbound.closed_gaps.max(op.inbound_gaps);
@@ -155,7 +155,7 @@ impl Engine {
         }
         let gap = self.peers.by_member_mut(peer).and_then(|peer| {
             peer.repair_due = false;
-            peer.out.gap.map(|gap| gap.number)
+            peer.outbound.gap.map(|gap| gap.number)
         });
         // After a gap or during the bootstrap, entries may be missing from any bucket, so none is
         // skipped. With clock skew, some tickets are sent that the receiver rejects as expired.

@@ -248,7 +248,7 @@ impl HashTree<'_> {
             let explains = |span| {
                 self.indexed
                     .digests()
-                    .explains(*shard, remote, &cutoffs, &span)
+                    .explains_difference(*shard, remote, &cutoffs, &span)
             };
             let changes = changes.get(shard).into_iter().flatten().copied();
             if explains(XorSpan::from_values(changes.clone())) {
@@ -316,11 +316,11 @@ impl HashTree<'_> {
         if descent.deferred && !shards.is_empty() {
             descent.wait = Some(self.start_wait(&shards, remote));
         }
-        let to_range = |shard| ShardCursor {
+        let to_cursor = |shard| ShardCursor {
             shard,
             bucket: first_bucket,
         };
-        descent.shards = shards.into_iter().map(to_range).collect();
+        descent.shards = shards.into_iter().map(to_cursor).collect();
         true
     }
 
@@ -360,9 +360,9 @@ impl HashTree<'_> {
                 descent.shards.push_back(rest);
             }
         }
-        let progress = requested.len() < requested_count;
+        let made_progress = requested.len() < requested_count;
         descent.shards.extend(requested);
-        progress
+        made_progress
     }
 
     fn on_ticket_digests(
@@ -373,20 +373,20 @@ impl HashTree<'_> {
     ) -> bool {
         let mut requested = std::mem::take(&mut descent.requested_buckets);
         let requested_count = requested.len();
-        let parts: Vec<BucketCursor> = response.iter().map(|part| part.cursor).collect();
-        let mut local = self.ticket_digests_in(&parts);
+        let cursors: Vec<BucketCursor> = response.iter().map(|part| part.cursor).collect();
+        let mut local = self.ticket_digests_in(&cursors);
         for part in response {
-            let Some(index) = requested.iter().position(|range| *range == part.cursor) else {
+            let Some(index) = requested.iter().position(|cursor| *cursor == part.cursor) else {
                 return false;
             };
             requested.swap_remove(index);
-            if let Some(index) = local.iter().position(|(range, _)| *range == part.cursor) {
+            if let Some(index) = local.iter().position(|(cursor, _)| *cursor == part.cursor) {
                 let (_, local_digests) = local.swap_remove(index);
                 descent.compare_tickets(local_digests, &part, mismatches);
             }
         }
-        let progress = requested.len() < requested_count;
+        let made_progress = requested.len() < requested_count;
         descent.buckets.extend(requested);
-        progress
+        made_progress
     }
 }

@@ -195,7 +195,7 @@ impl StoreDigests {
 
     /// Returns whether `changes` explain the difference from the peer's shard digest under some
     /// candidate cutoff.
-    pub(crate) fn explains(
+    pub(crate) fn explains_difference(
         &self,
         shard: u8,
         remote: u128,

@@ -214,7 +214,8 @@ impl Engine {
     /// Drops streams that have resumed or were lost long ago, and continues the catch-up if a query
     /// or comparison did not complete.
     pub(crate) fn check_lost_streams(&mut self) {
-        let is_back = |peer: &Peer| peer.link && peer.inbound.started && !peer.is_presumed_dead();
+        let is_back =
+            |peer: &Peer| peer.is_linked && peer.inbound.started && !peer.is_presumed_dead();
         let (peers, now) = (&self.peers, self.now.mono);
         self.lost_streams.lost.retain(|stream| {
             now < stream.lost_at + RETENTION

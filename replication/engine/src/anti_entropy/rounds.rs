@@ -243,9 +243,9 @@ impl Engine {
         if self.rounds.recheck.is_some() {
             return;
         }
-        let due = self.now.mono.saturating_sub(RECHECK_AFTER);
+        let cutoff = self.now.mono.saturating_sub(RECHECK_AFTER);
         let mut suspected = self.rounds.suspected.iter();
-        let Some((peer, _)) = suspected.find(|(_, scan_result)| scan_result.finished_at <= due)
+        let Some((peer, _)) = suspected.find(|(_, scan_result)| scan_result.finished_at <= cutoff)
         else {
             return;
         };
@@ -318,17 +318,19 @@ impl Engine {
         remote: &ReplicationPosition,
     ) -> bool {
         let age = self.now.mono.saturating_sub(scan.started_at);
-        let quiet = age.max(self.config.quiet_period);
-        let both_quiet = self.quiet_duration() >= quiet && remote.quiet_ms >= quiet.div_ceil(MS);
+        let min_quiet = age.max(self.config.quiet_period);
+        let both_quiet =
+            self.quiet_duration() >= min_quiet && remote.quiet_ms >= min_quiet.div_ceil(MS);
         let offset = self.clock.offset(&peer.node);
-        let same_clock = offset.is_some_and(|skew| skew.unsigned_abs() <= self.config.tolerance_ms);
+        let clocks_agree =
+            offset.is_some_and(|skew| skew.unsigned_abs() <= self.config.tolerance_ms);
         let local = self.position();
-        let caught_up = |now: &ReplicationPosition, then: &[(Member, u64)]| {
-            let reached = |(origin, seq): &(Member, u64)| now.applied(origin) >= Some(*seq);
-            then.iter().all(reached)
+        let caught_up = |position: &ReplicationPosition, at_scan: &[(Member, u64)]| {
+            let reached = |(origin, seq): &(Member, u64)| position.applied(origin) >= Some(*seq);
+            at_scan.iter().all(reached)
         };
         both_quiet
-            && same_clock
+            && clocks_agree
             && caught_up(&local, &scan.remote_positions)
             && caught_up(remote, &scan.local_positions)
     }

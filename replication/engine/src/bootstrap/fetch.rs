@@ -74,11 +74,11 @@ struct ShardProgress {
 }
 
 pub(crate) struct Bootstrap {
-    started: Micros,
+    started_at: Micros,
     /// When the wait for peers began: at startup, after the latest pause, or when the last donor
     /// was lost.
     waiting_since: Micros,
-    finished: Option<Micros>,
+    finished_at: Option<Micros>,
     blocked: Option<StartBlocked>,
     lost_donors: bool,
     has_gossip: bool,
@@ -98,11 +98,11 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(crate) fn new(started: Micros, awaits_restore: bool) -> Self {
+    pub(crate) fn new(started_at: Micros, awaits_restore: bool) -> Self {
         Self {
-            started,
-            waiting_since: started,
-            finished: None,
+            started_at,
+            waiting_since: started_at,
+            finished_at: None,
             blocked: None,
             lost_donors: false,
             has_gossip: false,
@@ -112,7 +112,7 @@ impl Bootstrap {
             shards: None,
             entries: 0,
             last_part_at: BTreeMap::new(),
-            next_report: started + PROGRESS_INTERVAL,
+            next_report: started_at + PROGRESS_INTERVAL,
         }
     }
 
@@ -137,7 +137,10 @@ impl Bootstrap {
         BootstrapStatus {
             shards,
             entries: self.entries,
-            elapsed: self.finished.unwrap_or(now).saturating_sub(self.started),
+            elapsed: self
+                .finished_at
+                .unwrap_or(now)
+                .saturating_sub(self.started_at),
             remaining,
             done: self.is_done(),
             blocked: self.blocked,
@@ -164,7 +167,7 @@ impl Engine {
         }
         match &self.bootstrap.peers_before_pause {
             // Paused again before all peers had responded.
-            Some(earlier) => members.extend(earlier.iter().cloned()),
+            Some(previous_members) => members.extend(previous_members.iter().cloned()),
             // A node without peers has missed nothing.
             None if self.bootstrap.is_done() && members.is_empty() => return,
             None => {}
@@ -173,7 +176,7 @@ impl Engine {
             self.bootstrap.peers_before_pause = Some(members);
         }
         self.bootstrap.waiting_since = self.now.mono;
-        self.bootstrap.finished = None;
+        self.bootstrap.finished_at = None;
         self.bootstrap.stage = BootstrapStage::Discovering;
         if !self.is_draining() && self.phase == Phase::Ready {
             self.set_phase(Phase::Bootstrapping);
@@ -195,8 +198,8 @@ impl Engine {
     /// Whether a peer that may be making changes has not been subscribed to yet.
     fn is_missing_stream(&self) -> bool {
         let is_unsubscribed = |peer: &Peer| {
-            (peer.link || peer.gossip == GossipLiveness::Alive)
-                && !(peer.link && peer.inbound.started)
+            (peer.is_linked || peer.gossip == GossipLiveness::Alive)
+                && !(peer.is_linked && peer.inbound.started)
         };
         self.has_silent_seeds()
             || !self.bootstrap.has_gossip
@@ -248,7 +251,7 @@ impl Engine {
     /// true if there was no pause.
     fn has_responded_since_pause(&self, peer: &Peer) -> bool {
         self.bootstrap.peers_before_pause.is_none()
-            || (peer.link && peer.last_acked_ping >= self.bootstrap.waiting_since)
+            || (peer.is_linked && peer.last_acked_ping >= self.bootstrap.waiting_since)
     }
 
     /// Returns whether a member that was present before the pause has not responded since. During a
@@ -279,8 +282,8 @@ impl Engine {
         match &self.bootstrap.stage {
             BootstrapStage::Discovering => self.find_donors(),
             BootstrapStage::Subscribing { since } => {
-                let late = self.now.mono >= since + SUBSCRIBE_WAIT;
-                if late || !self.is_missing_stream() {
+                let timed_out = self.now.mono >= since + SUBSCRIBE_WAIT;
+                if timed_out || !self.is_missing_stream() {
                     self.fetch_shards();
                 }
             }
@@ -365,7 +368,8 @@ impl Engine {
             return;
         }
         let has_offset = |peer: &Peer| self.clock.offset(&peer.member.node).is_some();
-        let undetermined = |peer: &Peer| peer.link && (peer.phase.is_none() || !has_offset(peer));
+        let undetermined =
+            |peer: &Peer| peer.is_linked && (peer.phase.is_none() || !has_offset(peer));
         let undetermined = self.peers.iter().any(undetermined);
         let no_donor_exists =
             !self.has_silent_seeds() && !undetermined && !self.bootstrap.lost_donors;
@@ -399,11 +403,11 @@ impl Engine {
     /// new sessions.
     fn pause_for_memory(&mut self) -> bool {
         let is_full = self.store_bytes() / 5 * 4 > self.config.max_bytes;
-        let before = std::mem::replace(
+        let previous_reason = std::mem::replace(
             &mut self.bootstrap.blocked,
             is_full.then_some(StartBlocked::Memory),
         );
-        if is_full && before.is_none() {
+        if is_full && previous_reason.is_none() {
             self.emit(EngineEvent::StartBlocked(StartBlocked::Memory));
         }
         is_full
@@ -635,7 +639,7 @@ impl Engine {
         self.bootstrap.shards = None;
         self.bootstrap.last_part_at = BTreeMap::new();
         self.bootstrap.peers_before_pause = None;
-        self.bootstrap.finished = Some(self.now.mono);
+        self.bootstrap.finished_at = Some(self.now.mono);
         self.config.may_start_alone = true;
         let status = self.bootstrap.status(self.now.mono);
         self.emit(EngineEvent::Bootstrapped(status));

@@ -180,26 +180,26 @@ impl TicketClock {
         // without noticing, but never runs ahead.
         let own_start = self.since;
         let has_same_start = |(_, since): &&PeerTime| *since == Some(own_start);
-        let behind = times
+        let lag_ms = times
             .iter()
             .filter(has_same_start)
             .map(|(offset, _)| *offset);
-        let behind = behind
+        let lag_ms = lag_ms
             .max()
             .filter(|lag| (MIN_CORRECTION_MS..MAX_FREEZE_MS).contains(lag));
-        if let Some(by_ms) = behind {
+        if let Some(by_ms) = lag_ms {
             let was_frozen = by_ms.unsigned_abs() > self.tolerance_ms;
             self.advance(if was_frozen { by_ms } else { SLEW_STEP_MS });
             if was_frozen {
                 return ClockVerdict::WasFrozen(by_ms);
             }
         }
-        let other: Vec<PeerTime> = times
+        let other_times: Vec<PeerTime> = times
             .iter()
             .filter(|time| !has_same_start(time))
             .copied()
             .collect();
-        let yields = self.should_yield(&other, times.len() - other.len() + 1, now);
+        let yields = self.should_yield(&other_times, times.len() - other_times.len() + 1, now);
         self.losing_since = yields.then(|| self.losing_since.unwrap_or(now.mono));
         let is_grace_over = |since| now.mono >= since + DISAGREEMENT_GRACE;
         if self.losing_since.is_some_and(is_grace_over) {
@@ -223,18 +223,18 @@ impl TicketClock {
         let age_of = |(offset, since): &PeerTime| {
             since.map(|since| ticket_time.signed_millis_since(since) + offset)
         };
-        let near = |a: i64, b: i64| a.abs_diff(b) <= self.tolerance_ms;
+        let is_near = |a: i64, b: i64| a.abs_diff(b) <= self.tolerance_ms;
         let count_near = |time: i64| {
             times
                 .iter()
-                .filter(|(offset, _)| near(*offset, time))
+                .filter(|(offset, _)| is_near(*offset, time))
                 .count()
         };
         let nodes = own_nodes + count_near(0);
         let age = ticket_time.signed_millis_since(self.since);
-        let others = || times.iter().filter(|(offset, _)| !near(*offset, 0));
+        let others = || times.iter().filter(|(offset, _)| !is_near(*offset, 0));
         let outvoted = others().any(|peer| count_near(peer.0) > nodes);
-        let outlasted = others().any(|peer| {
+        let loses_tie = others().any(|peer| {
             count_near(peer.0) == nodes
                 && age_of(peer).is_some_and(|peer_age| {
                     let same_age = peer_age.abs_diff(age) <= SAME_AGE_MS;
@@ -242,7 +242,7 @@ impl TicketClock {
                 })
         });
         self.outvoted = outvoted;
-        outvoted || outlasted
+        outvoted || loses_tie
     }
 }
 
@@ -277,7 +277,7 @@ impl Engine {
     /// Returns the offsets of the peers that already have an agreed time. If there are none,
     /// returns those of all nodes, including this one.
     fn candidate_offsets(&self) -> Vec<i64> {
-        let linked = self.peers.iter().filter(|peer| peer.link);
+        let linked = self.peers.iter().filter(|peer| peer.is_linked);
         let time = |peer: &Peer| Some((self.clock.offset(&peer.member.node)?, peer.clock));
         let all: Vec<_> = linked.filter_map(time).collect();
         let agreed = all.iter().filter(|(_, clock)| clock.is_some());

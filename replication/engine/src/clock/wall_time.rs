@@ -202,12 +202,12 @@ impl WallClock {
         mono: Micros,
     ) -> Option<WallClockEvent> {
         self.host_offset = clocks.host;
-        let before = self.offset.ahead_ms;
+        let previous_ms = self.offset.ahead_ms;
         let majority = self.majority_offset(clocks);
         let trusted = majority.or_else(|| self.fallback_offset(clocks));
         self.has_seen_peers |= !clocks.peers.is_empty();
         let peer_offsets = clocks.peers.iter().map(|(peer, _)| peer.wall_offset);
-        let target = trusted.unwrap_or(before);
+        let target = trusted.unwrap_or(previous_ms);
         let candidates = peer_offsets
             .chain([self.offset])
             .filter(|offset| self.is_within_tolerance(target, offset.ahead_ms));
@@ -218,7 +218,7 @@ impl WallClock {
         if trusted.is_some() {
             self.update_overruled();
         }
-        let by_ms = self.offset.ahead_ms - before;
+        let by_ms = self.offset.ahead_ms - previous_ms;
         let stepped = by_ms.unsigned_abs() > self.tolerance_ms;
         if stepped {
             self.unconfirmed_since = Some(Micros::MAX);

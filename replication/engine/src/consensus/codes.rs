@@ -17,7 +17,7 @@ use castor_proto::ticket::{
 use castor_proto::time::{TicketTime, WallMs};
 
 use crate::consensus::single_use::{
-    Code, OneTimeToken, SingleUseBody, SingleUseTicket, Value, is_after,
+    Code, OneTimeToken, OneTimeValue, SingleUseBody, SingleUseTicket, is_after,
 };
 use crate::{ClaimOutcome, Engine, Reply};
 
@@ -67,7 +67,7 @@ impl OneTimeToken {
     fn subject(self) -> String {
         match self {
             Self::Code(code) => format!("{:032x}", code.of),
-            Self::Value(value) => format!("{VALUE_PREFIX}{:032x}", value.of),
+            Self::Value(value) => format!("{VALUE_PREFIX}{:032x}", value.digest),
         }
     }
 
@@ -77,8 +77,8 @@ impl OneTimeToken {
         };
         let digest = |hex| u128::from_str_radix(hex, 16).ok();
         Some(match subject.strip_prefix(VALUE_PREFIX) {
-            Some(encoded) => Self::Value(Value {
-                of: digest(encoded)?,
+            Some(encoded) => Self::Value(OneTimeValue {
+                digest: digest(encoded)?,
                 since: body.created.to_wall_time(ENCODED_OFFSET_MS),
                 until: body.hard_expiry.to_wall_time(ENCODED_OFFSET_MS),
             }),
@@ -103,7 +103,7 @@ impl OneTimeToken {
             }
             OneTimeToken::Value(value) => {
                 hasher.update(b"value used once");
-                hasher.update(&value.of.to_le_bytes());
+                hasher.update(&value.digest.to_le_bytes());
                 hasher.update(&value.since.as_millis().to_le_bytes());
                 hasher.update(&value.until.as_millis().to_le_bytes());
                 value.since.as_millis() / config.step_ms
@@ -263,7 +263,7 @@ impl Engine {
         let (now, tolerance_ms) = (self.wall_time(), self.config.tolerance_ms);
         let (start, end) = token.validity(self.config.step_ms);
         let step = start.as_millis() / self.config.step_ms;
-        let latest = (now + tolerance_ms).as_millis() / self.config.step_ms + 1;
+        let max_step = (now + tolerance_ms).as_millis() / self.config.step_ms + 1;
         let has_time = self.clock.is_synchronized() && self.wall_clock.is_confirmed();
         // An earlier process cannot have voted on a ticket that names this incarnation.
         let knows_votes = !ticket.by_voters || (has_time && self.votes.covers(step));
@@ -271,7 +271,7 @@ impl Engine {
             matches!(token, OneTimeToken::Code(_)) && !self.single_use.remembers_codes(step);
         let names = ticket.body.view.iter().map(|member| &member.node);
         let is_in_force = self.is_list_in_force() && names.eq(self.config.voters.iter());
-        if (ticket.by_voters && !is_in_force) || !knows_votes || step > latest || is_deleted {
+        if (ticket.by_voters && !is_in_force) || !knows_votes || step > max_step || is_deleted {
             return Some(VoteRefusal::NotInView);
         }
         // Wall time may have stepped since the ticket was built.
@@ -280,7 +280,7 @@ impl Engine {
             OneTimeToken::Code(code) => (1..=2).any(|steps| self.is_later_code_used(code, steps)),
             OneTimeToken::Value(value) => {
                 let lifetime_ms = value.until.millis_since(value.since);
-                lifetime_ms > Value::MAX_LIFETIME_MS
+                lifetime_ms > OneTimeValue::MAX_LIFETIME_MS
                     || !self.single_use.remembers_value(value.until)
             }
         };

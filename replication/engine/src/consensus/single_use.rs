@@ -35,21 +35,21 @@ pub enum OneTimeToken {
     /// A TOTP code. Using a later code of the same credential invalidates it.
     Code(Code),
     /// Any other token.
-    Value(Value),
+    Value(OneTimeValue),
 }
 
 /// A single-use value with a validity period, such as the id of a signed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Value {
+pub struct OneTimeValue {
     /// A digest that identifies the value.
-    pub of: u128,
+    pub digest: u128,
     /// The earliest wall time at which it can have been used.
     pub since: WallMs,
-    /// The wall time at which it expires, at most [`Value::MAX_LIFETIME_MS`] after `since`.
+    /// The wall time at which it expires, at most [`OneTimeValue::MAX_LIFETIME_MS`] after `since`.
     pub until: WallMs,
 }
 
-impl Value {
+impl OneTimeValue {
     /// The maximum validity period.
     pub const MAX_LIFETIME_MS: u64 = 3_600_000;
 }
@@ -364,8 +364,8 @@ impl SingleUseTickets {
     }
 
     pub(crate) fn schedule_expiry(&mut self, key: TicketKey, hard_expiry: TicketTime) {
-        let end = self.deletion_time(hard_expiry);
-        self.expiry.schedule(key, end);
+        let delete_at = self.deletion_time(hard_expiry);
+        self.expiry.schedule(key, delete_at);
     }
 
     /// Returns when a ticket may be deleted, which is after every member has stopped voting on it
@@ -397,11 +397,11 @@ impl SingleUseTickets {
     /// Deletes a batch of the tickets on which voting is over.
     pub(crate) fn remove_expired(&mut self, ticket_time: TicketTime, gauges: &StoreGauges) {
         for key in self.expiry.take_due(ticket_time) {
-            let Some(end) = self.get(&key).map(|state| state.hard_expiry) else {
+            let Some(hard_expiry) = self.get(&key).map(|state| state.hard_expiry) else {
                 continue;
             };
-            if self.deletion_time(end) > ticket_time {
-                self.schedule_expiry(key, end);
+            if self.deletion_time(hard_expiry) > ticket_time {
+                self.schedule_expiry(key, hard_expiry);
             } else if let Some(state) = self.remove(&key)
                 && let Some(ticket) = state.body
             {

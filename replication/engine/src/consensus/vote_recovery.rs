@@ -47,7 +47,7 @@ pub(crate) struct VoteMemory {
     /// Up to this step, an earlier process or another list of voters may have decided codes unknown here.
     horizon: u64,
     /// The horizon before the recovery. Up to it an earlier process may have opened ballot 0.
-    recovered: u64,
+    horizon_before_recovery: u64,
     /// For each peer, the step after which it has voted only under this node's voter list.
     same_list_after: BTreeMap<NodeName, u64>,
     reports: BTreeMap<NodeName, VoteReport>,
@@ -71,7 +71,7 @@ impl VoteMemory {
 
     /// Whether an earlier process may have opened ballot 0 for this step.
     pub(crate) fn was_recovered(&self, step: u64) -> bool {
-        !is_after(step, self.recovered)
+        !is_after(step, self.horizon_before_recovery)
     }
 
     /// Treats all votes up to `step` as unknown.
@@ -85,7 +85,7 @@ impl VoteMemory {
     /// Records that other voters have reported every token used after the step `horizon`.
     pub(crate) fn lower_horizon(&mut self, horizon: u64) {
         if horizon < self.horizon {
-            self.recovered = self.recovered.max(self.horizon);
+            self.horizon_before_recovery = self.horizon_before_recovery.max(self.horizon);
             self.horizon = horizon;
         }
     }
@@ -195,7 +195,7 @@ impl Engine {
     pub(crate) fn report_votes(&mut self, command_id: u64, to: &NodeName) {
         let report = self.build_vote_report(to);
         if let Some(peer) = self.peers.get_mut(to) {
-            peer.has_report |= report.is_some();
+            peer.has_fetched_vote_report |= report.is_some();
         }
         self.reply(command_id, Reply::VoteReport(report.map(Box::new)));
     }
@@ -225,8 +225,9 @@ impl Engine {
     }
 
     pub(crate) fn on_vote_report(&mut self, from: NodeName, report: VoteReport) {
-        let is_own = report.to == self.config.me && report.voters == self.config.voters.digest();
-        if !is_own || !self.config.is_voter(&from) || !self.wall_clock.is_confirmed() {
+        let is_for_this_node =
+            report.to == self.config.me && report.voters == self.config.voters.digest();
+        if !is_for_this_node || !self.config.is_voter(&from) || !self.wall_clock.is_confirmed() {
             return;
         }
         let (step, until) = report.deleted;
@@ -258,7 +259,7 @@ impl Engine {
         let wait = self.config.claim_deadline + FETCH_TIME;
         let needs_report = |peer: &Peer| {
             let is_new = self.now.mono < peer.linked_at + wait;
-            is_new && !peer.has_report && self.config.is_voter(&peer.member.node)
+            is_new && !peer.has_fetched_vote_report && self.config.is_voter(&peer.member.node)
         };
         self.voting_delay_ms() == Some(0) && self.reached_peers().any(needs_report)
     }

@@ -78,7 +78,7 @@ impl Engine {
         if live.peek().is_none() {
             return true;
         }
-        live.all(|peer| peer.out.acked >= head)
+        live.all(|peer| peer.outbound.acked >= head)
             && !self.owes_report()
             && !self
                 .single_use

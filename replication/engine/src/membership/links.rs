@@ -33,13 +33,13 @@ impl Engine {
             self.on_member_gone(&old);
         }
         let peer = self.peers.admit(member, cursor);
-        peer.link = true;
+        peer.is_linked = true;
         peer.linked_at = mono;
         peer.pong_phase = None;
         peer.suspect = false;
         // If only this side lost the link, the peer continues without subscribing again.
-        peer.out.subscribed = peer.out.has_subscribed;
-        peer.out.next = peer.out.acked + 1;
+        peer.outbound.subscribed = peer.outbound.has_subscribed;
+        peer.outbound.next = peer.outbound.acked + 1;
         peer.heard_at = mono;
         peer.inbound.started = false;
         self.record_disturbance();
@@ -61,12 +61,12 @@ impl Engine {
         let Some(peer) = self.peers.by_member_mut(member) else {
             return;
         };
-        if !peer.link {
+        if !peer.is_linked {
             return;
         }
-        peer.link = false;
-        peer.out.subscribed = false;
-        peer.out.in_flight = 0;
+        peer.is_linked = false;
+        peer.outbound.subscribed = false;
+        peer.outbound.in_flight = 0;
         peer.inbound.started = false;
         self.clock.forget(&member.node);
         self.take_over_logouts(member);
@@ -82,7 +82,7 @@ impl Engine {
         for update in members.iter().filter(|update| update.member.node != me) {
             let current = self.peers.get(&update.member.node);
             // Gossip may lag, so the incarnation on a working link takes precedence.
-            if current.is_some_and(|peer| peer.link && peer.member != update.member) {
+            if current.is_some_and(|peer| peer.is_linked && peer.member != update.member) {
                 continue;
             }
             if current.is_none() && !update.alive {
@@ -98,8 +98,8 @@ impl Engine {
             peer.clock = update.clock;
             peer.zone.clone_from(&update.zone);
             peer.gossiped_wire = update.wire;
-            let before = peer.gossip;
-            if !update.alive && before != GossipLiveness::Dead {
+            let previous_liveness = peer.gossip;
+            if !update.alive && previous_liveness != GossipLiveness::Dead {
                 peer.died_at = mono;
             }
             peer.gossip = if update.alive {
@@ -107,7 +107,7 @@ impl Engine {
             } else {
                 GossipLiveness::Dead
             };
-            if before == GossipLiveness::Alive && !update.alive {
+            if previous_liveness == GossipLiveness::Alive && !update.alive {
                 dead.push(update.member.clone());
             }
             dead.extend(old);
@@ -163,7 +163,7 @@ impl Engine {
 
     /// Sends a heartbeat on every link.
     pub(crate) fn ping_all(&mut self) {
-        let linked = self.peers.iter().filter(|peer| peer.link);
+        let linked = self.peers.iter().filter(|peer| peer.is_linked);
         for member in linked.map(|peer| peer.member.clone()).collect::<Vec<_>>() {
             self.ping(&member);
         }
@@ -174,7 +174,7 @@ impl Engine {
         let interval = self.config.ping_interval;
         let cutoff = self.now.mono.saturating_sub(SUSPECT_AFTER_PINGS * interval);
         let mut linked = Vec::new();
-        for peer in self.peers.iter_mut().filter(|peer| peer.link) {
+        for peer in self.peers.iter_mut().filter(|peer| peer.is_linked) {
             peer.suspect |= peer.heard_at < cutoff;
             linked.push(peer.member.clone());
         }
@@ -230,7 +230,13 @@ impl Engine {
         self.record_phase(from, sent, phase);
     }
 
-    pub(crate) fn on_pong(&mut self, from: &Member, sent: u64, wall: TicketTime, phase: Phase) {
+    pub(crate) fn on_pong(
+        &mut self,
+        from: &Member,
+        sent: u64,
+        peer_time: TicketTime,
+        phase: Phase,
+    ) {
         let rtt = self.now.mono.saturating_sub(sent);
         let mut changed = false;
         if let Some(peer) = self.peers.by_member_mut(from) {
@@ -244,7 +250,7 @@ impl Engine {
         if rtt < 1_000 * MS || self.clock.offset(&from.node).is_none() {
             let bootstrapped = !is_bootstrapping(Some(phase));
             self.clock
-                .record_offset(&from.node, wall, bootstrapped, rtt, self.now);
+                .record_offset(&from.node, peer_time, bootstrapped, rtt, self.now);
         }
         if changed {
             self.recheck_bootstrap();
@@ -263,7 +269,7 @@ impl Engine {
         peer.phase_sent_at = sent;
         if peer.phase != Some(phase) {
             peer.phase = Some(phase);
-            peer.out
+            peer.outbound
                 .gap
                 .take_if(|gap| gap.is_initial && is_bootstrapping(Some(phase)));
             self.recheck_bootstrap();
@@ -292,12 +298,12 @@ impl Engine {
     /// Forgets peers that have been neither linked nor alive for too long. Their lag is no longer
     /// reported.
     fn forget_stale_peers(&mut self) {
-        let oldest = self.now.mono.saturating_sub(self.config.forget_after);
+        let cutoff = self.now.mono.saturating_sub(self.config.forget_after);
         let stale: Vec<NodeName> = self
             .peers
             .iter()
             .filter(|peer| {
-                !peer.link && peer.gossip != GossipLiveness::Alive && peer.heard_at < oldest
+                !peer.is_linked && peer.gossip != GossipLiveness::Alive && peer.heard_at < cutoff
             })
             .map(|peer| peer.member.node.clone())
             .collect();

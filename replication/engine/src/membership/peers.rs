@@ -68,7 +68,7 @@ pub(crate) struct InboundStream {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
-    pub(crate) link: bool,
+    pub(crate) is_linked: bool,
     pub(crate) gossip: GossipLiveness,
     pub(crate) phase: Option<Phase>,
     /// From gossip. Older releases publish no zone.
@@ -91,10 +91,10 @@ pub(crate) struct Peer {
     /// Whether it is fenced, so that all its messages are ignored (rule 1).
     pub(crate) fenced: bool,
     /// Whether it has fetched this node's report of votes (rule 41).
-    pub(crate) has_report: bool,
+    pub(crate) has_fetched_vote_report: bool,
     pub(crate) violations: ViolationCounter,
     /// When it last reported that this process's state was rolled back.
-    pub(crate) accused_at: Option<Micros>,
+    pub(crate) rollback_reported_at: Option<Micros>,
     /// The wire version of the link, as soon as it is known.
     pub(crate) wire: Option<WireVersion>,
     /// The newest wire version that it reports by gossip.
@@ -111,15 +111,15 @@ pub(crate) struct Peer {
     pub(crate) heartbeat_at: Micros,
     /// When gossip declared it dead.
     pub(crate) died_at: Micros,
-    pub(crate) out: StreamCursor,
+    pub(crate) outbound: StreamCursor,
     pub(crate) inbound: InboundStream,
 }
 
 impl Peer {
-    fn new(member: Member, out: StreamCursor) -> Self {
+    fn new(member: Member, outbound: StreamCursor) -> Self {
         Self {
             member,
-            link: false,
+            is_linked: false,
             gossip: GossipLiveness::Unknown,
             phase: None,
             zone: None,
@@ -131,9 +131,9 @@ impl Peer {
             lagging: false,
             repair_due: false,
             fenced: false,
-            has_report: false,
+            has_fetched_vote_report: false,
             violations: ViolationCounter::default(),
-            accused_at: None,
+            rollback_reported_at: None,
             wire: None,
             gossiped_wire: None,
             srtt: 0,
@@ -144,14 +144,14 @@ impl Peer {
             ping_received_at: 0,
             heartbeat_at: 0,
             died_at: 0,
-            out,
+            outbound,
             inbound: InboundStream::default(),
         }
     }
 
     /// Whether it can be in a view (rule 2).
     pub(crate) fn is_eligible(&self) -> bool {
-        self.link
+        self.is_linked
             && !self.suspect
             && !self.fenced
             && !self.is_presumed_dead()
@@ -168,17 +168,17 @@ impl Peer {
     /// seconds, and gossip detects the death sooner. A new process is linked before gossip has seen
     /// it.
     pub(crate) fn appears_present(&self) -> bool {
-        self.gossip == GossipLiveness::Alive || (self.link && !self.is_presumed_dead())
+        self.gossip == GossipLiveness::Alive || (self.is_linked && !self.is_presumed_dead())
     }
 
     /// Whether a logout waits for its acknowledgment (rule 15).
     pub(crate) fn must_acknowledge(&self) -> bool {
-        !self.fenced && (self.out.subscribed || self.gossip == GossipLiveness::Alive)
+        !self.fenced && (self.outbound.subscribed || self.gossip == GossipLiveness::Alive)
     }
 
     /// Whether exactly this incarnation is linked or believed alive.
     pub(crate) fn is_present(&self) -> bool {
-        self.link || self.gossip == GossipLiveness::Alive
+        self.is_linked || self.gossip == GossipLiveness::Alive
     }
 
     /// Returns the newest wire version that it is known to support, or 0 if unknown.
@@ -188,15 +188,15 @@ impl Peer {
     }
 
     pub(crate) fn is_reachable(&self) -> bool {
-        self.link && !self.fenced
+        self.is_linked && !self.fenced
     }
 
     /// Returns the creation time of the oldest delta that it is not known to have. A peer that has
     /// none of the stream may be bootstrapping, so that gap is ignored until its first heartbeat.
     pub(crate) fn behind_since(&self) -> Option<Micros> {
         let is_lag = |gap: &StreamGap| !gap.is_initial || self.phase.is_some();
-        let gap = self.out.gap.filter(is_lag).map(|gap| gap.since);
-        [self.out.lag_since, gap].into_iter().flatten().min()
+        let gap = self.outbound.gap.filter(is_lag).map(|gap| gap.since);
+        [self.outbound.lag_since, gap].into_iter().flatten().min()
     }
 
     /// Returns the position up to which this node has every delta of the peer's stream. Returns
@@ -219,7 +219,7 @@ impl Peer {
     /// Returns whether it serves but has not yet shown that its own link to this incarnation works.
     /// Until then it could not validate a ticket issued here.
     pub(crate) fn is_link_unconfirmed(&self) -> bool {
-        self.is_reachable() && !self.suspect && self.may_be_serving() && !self.out.subscribed
+        self.is_reachable() && !self.suspect && self.may_be_serving() && !self.outbound.subscribed
     }
 
     /// Returns whether this node is still waiting for the first pong to learn the peer's phase.
@@ -294,13 +294,13 @@ impl PeerTable {
 
     /// Adds a member, replacing any other incarnation of the same node. `outbound` is the stream
     /// cursor for a new member.
-    pub(crate) fn admit(&mut self, member: &Member, out: StreamCursor) -> &mut Peer {
+    pub(crate) fn admit(&mut self, member: &Member, outbound: StreamCursor) -> &mut Peer {
         let peer = self
             .by_name
             .entry(member.node.clone())
-            .or_insert_with(|| Peer::new(member.clone(), out.clone()));
+            .or_insert_with(|| Peer::new(member.clone(), outbound.clone()));
         if peer.member != *member {
-            *peer = Peer::new(member.clone(), out);
+            *peer = Peer::new(member.clone(), outbound);
         }
         peer.fenced |= self.fenced.contains(member);
         peer

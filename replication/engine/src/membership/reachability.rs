@@ -153,7 +153,7 @@ impl Engine {
 
     /// Returns the estimated size of the cluster, including this node.
     pub(crate) fn cluster_size(&self) -> usize {
-        let linked = self.peers.iter().filter(|peer| peer.link).count();
+        let linked = self.peers.iter().filter(|peer| peer.is_linked).count();
         let from_seeds = match self.seeds.silent {
             0 => 0,
             _ => self.seeds.nodes.max(linked + self.seeds.refused),
@@ -165,8 +165,8 @@ impl Engine {
     /// seeds, and members that only a peer remembers (rule 38).
     pub(crate) fn count_absent(&self) -> usize {
         let members = || self.peers.iter().filter(|peer| !peer.fenced);
-        let dead = members().filter(|peer| !peer.must_acknowledge() && !peer.link);
-        let unlinked = members().filter(|peer| !peer.link).count();
+        let dead = members().filter(|peer| !peer.must_acknowledge() && !peer.is_linked);
+        let unlinked = members().filter(|peer| !peer.is_linked).count();
         let remembered = self.notices.values().map(|notice| notice.peers).max();
         let unknown = remembered.unwrap_or(0);
         let unknown = unknown.saturating_sub(self.peers.iter().count());
@@ -212,27 +212,28 @@ impl Engine {
         let voters = &self.config.voters;
         let local_voters = voters.iter().filter(|node| is_on_this_side(node)).count();
         let names = self.peers.iter().map(|peer| &peer.member.node);
-        let has_first = names.chain([me]).min().is_some_and(is_on_this_side);
-        self.seeds.silent == 0 && (2 * local_voters, has_first) > (voters.len(), false)
+        let has_lowest_name = names.chain([me]).min().is_some_and(is_on_this_side);
+        self.seeds.silent == 0 && (2 * local_voters, has_lowest_name) > (voters.len(), false)
     }
 
     /// If two nodes are cut off only from each other, the one that reaches fewer nodes yields, or
     /// on a tie the one with the higher name. The preferred nodes therefore all reach each other.
     fn is_outranked(&self) -> bool {
-        let own = self.reached_peers().count();
+        let own_reached = self.reached_peers().count();
         let reached_by = |peer: &Peer| {
             self.notices
                 .get(&peer.member.node)
                 .map(|notice| notice.reached)
         };
         let outranks = |peer: &Peer| {
-            let is_first = peer.member.node < self.config.me.node;
+            let has_lower_name = peer.member.node < self.config.me.node;
             peer.gossip == GossipLiveness::Alive
                 && self.now.mono >= peer.heard_at + PARTIAL_PARTITION_DELAY
-                && reached_by(peer).is_some_and(|reached| (reached, is_first) > (own, false))
+                && reached_by(peer)
+                    .is_some_and(|reached| (reached, has_lower_name) > (own_reached, false))
         };
         self.reached_peers()
-            .any(|peer| reached_by(peer) > Some(own))
+            .any(|peer| reached_by(peer) > Some(own_reached))
             && self.peers.iter().any(outranks)
     }
 }

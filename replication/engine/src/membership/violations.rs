@@ -121,11 +121,11 @@ impl Engine {
     pub(crate) fn on_accusation(&mut self, from: &Member, violation: ProtocolViolation) {
         let now = self.now.mono;
         if let Some(peer) = self.peers.by_member_mut(from) {
-            peer.accused_at = Some(now);
+            peer.rollback_reported_at = Some(now);
         }
         let recent = |at: Micros| now.saturating_sub(at) <= WINDOW;
         let peers = || self.peers.iter();
-        let accusers = peers().filter(|peer| peer.accused_at.is_some_and(recent));
+        let accusers = peers().filter(|peer| peer.rollback_reported_at.is_some_and(recent));
         let present = peers().filter(|peer| peer.is_present());
         let quorum = (present.count() / 2 + 1).max(2).min(peers().count());
         if accusers.count() >= quorum {

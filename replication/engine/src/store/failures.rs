@@ -82,8 +82,8 @@ impl FailureCounters {
         let last = minute_of(now).saturating_add(1).min(newest.minute);
         // The counters of one minute are next to each other.
         for minute in first..=last {
-            let from = cell(minute, *key, [0; 16]);
-            let to = cell(minute, *key, [0xff; 16]);
+            let from = counter_id(minute, *key, [0; 16]);
+            let to = counter_id(minute, *key, [0xff; 16]);
             for (_, count) in counters.range(from..=to) {
                 tally.add(count);
             }
@@ -94,9 +94,9 @@ impl FailureCounters {
     /// Returns the nonzero tallies of all keys, starting at `since`.
     pub fn tally_all(&self, since: TicketTime) -> BTreeMap<FailureKey, FailureTally> {
         let mut keys: BTreeMap<FailureKey, FailureTally> = BTreeMap::new();
-        for (cell, count) in self.lock().iter() {
-            if cell.minute >= minute_of(since) && count.outstanding() > 0 {
-                keys.entry(cell.key).or_default().add(count);
+        for (id, count) in self.lock().iter() {
+            if id.minute >= minute_of(since) && count.outstanding() > 0 {
+                keys.entry(id.key).or_default().add(count);
             }
         }
         keys
@@ -105,10 +105,7 @@ impl FailureCounters {
     /// Every counter, sorted by minute.
     pub fn counters(&self) -> Vec<FailureCounter> {
         let counters = self.lock();
-        counters
-            .iter()
-            .map(|(cell, count)| (*cell, *count))
-            .collect()
+        counters.iter().map(|(id, count)| (*id, *count)).collect()
     }
 
     /// Number of counters.
@@ -149,7 +146,7 @@ impl FailureCounters {
     fn join(&self, id: FailureCounterId, count: FailureCount, limit: usize) -> CounterJoin {
         let mut counters = self.lock();
         let full = counters.len() >= limit;
-        let oldest = counters.first_key_value().map(|(cell, _)| *cell);
+        let oldest = counters.first_key_value().map(|(oldest_id, _)| *oldest_id);
         match counters.entry(id) {
             Slot::Occupied(mut existing) => {
                 return if existing.get_mut().join(&count) {
@@ -180,11 +177,12 @@ impl FailureCounters {
         let mut changed = Vec::new();
         for key in keys {
             for minute in &minutes {
-                let range = cell(*minute, *key, [0; 16])..=cell(*minute, *key, [0xff; 16]);
-                for (cell, count) in counters.range_mut(range) {
+                let range =
+                    counter_id(*minute, *key, [0; 16])..=counter_id(*minute, *key, [0xff; 16]);
+                for (id, count) in counters.range_mut(range) {
                     if count.outstanding() > 0 {
                         count.forgiven = count.count;
-                        changed.push((*cell, *count));
+                        changed.push((*id, *count));
                     }
                 }
             }
@@ -197,7 +195,7 @@ impl FailureCounters {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         let counters = self.lock();
         let batch = counters.range((from, Bound::Unbounded)).take(limit);
-        batch.map(|(cell, count)| (*cell, *count)).collect()
+        batch.map(|(id, count)| (*id, *count)).collect()
     }
 
     /// Deletes every counter outside these minutes.
@@ -228,13 +226,13 @@ fn occupied_minutes(counters: &BTreeMap<FailureCounterId, FailureCount>) -> Vec<
                 address: [0; 16],
                 user: None,
             };
-            counters.range(cell(next, first, [0; 16])..).next()
+            counters.range(counter_id(next, first, [0; 16])..).next()
         });
     }
     minutes
 }
 
-fn cell(minute: u32, key: FailureKey, origin: [u8; 16]) -> FailureCounterId {
+fn counter_id(minute: u32, key: FailureKey, origin: [u8; 16]) -> FailureCounterId {
     FailureCounterId {
         minute,
         key,
@@ -407,16 +405,16 @@ mod tests {
 
     #[test]
     fn full_map_keeps_newest_in_any_order() {
-        let cells: Vec<FailureCounterId> = (0..6u8)
-            .map(|number| cell(100 + u32::from(number), key(9 - number), [1; 16]))
+        let ids: Vec<FailureCounterId> = (0..6u8)
+            .map(|number| counter_id(100 + u32::from(number), key(9 - number), [1; 16]))
             .collect();
         let kept = |order: &[usize]| {
             let failures = FailureCounters::default();
             for index in order {
                 failures.join(
-                    cells[*index],
+                    ids[*index],
                     one_failure(TicketTime::from_millis(
-                        u64::from(cells[*index].minute) * MINUTE_MS,
+                        u64::from(ids[*index].minute) * MINUTE_MS,
                     )),
                     3,
                 );
@@ -424,11 +422,11 @@ mod tests {
             }
             failures.counters()
         };
-        let rising = kept(&[0, 1, 2, 3, 4, 5]);
-        assert_eq!(rising.len(), 3);
-        assert_eq!(rising[0].0, cells[3]);
-        assert_eq!(rising, kept(&[5, 4, 3, 2, 1, 0]));
-        assert_eq!(rising, kept(&[3, 0, 5, 1, 4, 2, 0]));
+        let ascending = kept(&[0, 1, 2, 3, 4, 5]);
+        assert_eq!(ascending.len(), 3);
+        assert_eq!(ascending[0].0, ids[3]);
+        assert_eq!(ascending, kept(&[5, 4, 3, 2, 1, 0]));
+        assert_eq!(ascending, kept(&[3, 0, 5, 1, 4, 2, 0]));
     }
 
     #[test]
@@ -438,11 +436,11 @@ mod tests {
         let minute = |number: u64| TicketTime::from_millis(number * MINUTE_MS);
         for (start, origin, times) in [(10, 1, 2), (10, 2, 1), (12, 1, 3)] {
             for time in 0..times {
-                let at_cell = cell(start, first, [origin; 16]);
-                failures.increment(at_cell, minute(u64::from(start)) + time, 100);
+                let id = counter_id(start, first, [origin; 16]);
+                failures.increment(id, minute(u64::from(start)) + time, 100);
             }
         }
-        failures.increment(cell(12, second, [1; 16]), minute(12), 100);
+        failures.increment(counter_id(12, second, [1; 16]), minute(12), 100);
         let tally = |key, since| failures.tally(key, minute(since), minute(13));
         assert_eq!(tally(&first, 10).failures, 6);
         assert_eq!(tally(&first, 11).failures, 3);
@@ -457,7 +455,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             [second]
         );
-        let (after, _) = failures.increment(cell(12, first, [1; 16]), minute(12) + 9, 100);
+        let (after, _) = failures.increment(counter_id(12, first, [1; 16]), minute(12) + 9, 100);
         assert_eq!((after.count, after.forgiven), (4, 3));
         assert_eq!(
             tally(&first, 10).failures,
@@ -476,12 +474,12 @@ mod tests {
         // These were made while a clock was wrong.
         for minute in [0, 29_000_000, u32::MAX] {
             failures.increment(
-                cell(minute, key(1), [1; 16]),
+                counter_id(minute, key(1), [1; 16]),
                 TicketTime::from_millis(7),
                 100,
             );
             failures.increment(
-                cell(minute, key(2), [1; 16]),
+                counter_id(minute, key(2), [1; 16]),
                 TicketTime::from_millis(7),
                 100,
             );

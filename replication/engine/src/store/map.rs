@@ -418,7 +418,7 @@ impl TicketStore {
     }
 
     fn join_into(&self, record: &mut PackedEntry, inserted: bool, delta: &Entry) -> EntryChange {
-        let (weight, live) = if inserted {
+        let (old_bytes, old_live) = if inserted {
             (0, 0)
         } else {
             gauge_values(record)
@@ -426,7 +426,7 @@ impl TicketStore {
         let old_kind = record.kind();
         let (old_expiry, old_digest) = (record.hard_expiry(), record.digest());
         let (joined, url_bytes) = record.join(delta, inserted, &self.urls, &self.digest_key);
-        let (new_weight, new_live) = gauge_values(record);
+        let (new_bytes, new_live) = gauge_values(record);
         let kind = record.kind();
         if inserted {
             self.gauges.add_entries(kind, 1);
@@ -435,9 +435,9 @@ impl TicketStore {
             self.gauges.add_entries(kind, 1);
         }
         // The entry no longer counts as its old kind.
-        self.gauges.add(old_kind, -live, -weight);
-        self.gauges.add(kind, new_live, new_weight + url_bytes);
-        self.index_user(&delta.key, record, new_live - live);
+        self.gauges.add(old_kind, -old_live, -old_bytes);
+        self.gauges.add(kind, new_live, new_bytes + url_bytes);
+        self.index_user(&delta.key, record, new_live - old_live);
         let (hard_expiry, new_digest) = (record.hard_expiry(), record.digest());
         EntryChange {
             joined,
@@ -490,9 +490,9 @@ impl TicketStore {
         let table = self.table(key);
         let record = table.remove_if(key, |record| predicate(&record.outline()))?;
         self.gauges.add_entries(record.kind(), -1);
-        let (weight, live) = gauge_values(&record);
-        let urls = record.release_urls(&self.urls);
-        self.gauges.add(record.kind(), -live, -weight - urls);
+        let (bytes, live) = gauge_values(&record);
+        let url_bytes = record.release_urls(&self.urls);
+        self.gauges.add(record.kind(), -live, -bytes - url_bytes);
         self.index_user(key, &record, -live);
         Some((record.hard_expiry(), record.digest()))
     }
@@ -513,13 +513,13 @@ impl TicketStore {
     pub(crate) fn entries_within(
         &self,
         keys: &[TicketKey],
-        count: usize,
-        bytes: usize,
+        max_entries: usize,
+        max_bytes: usize,
     ) -> (Vec<Entry>, usize) {
         let mut entries = Vec::new();
         let mut weight = 0;
         for (covered, key) in keys.iter().enumerate() {
-            if weight > bytes || entries.len() >= count {
+            if weight > max_bytes || entries.len() >= max_entries {
                 return (entries, covered);
             }
             if let Some(entry) = self.entry(key) {

@@ -247,7 +247,7 @@ impl PackedVisits {
     ) -> i64 {
         let packed = std::mem::take(&mut self.0);
         let stored = parse(&packed);
-        let mut lists = JoinEffects::default();
+        let mut list_effects = JoinEffects::default();
         let mut uses: Vec<_> = stored
             .visits
             .iter()
@@ -257,12 +257,12 @@ impl PackedVisits {
         let incoming: Vec<_> = incoming
             .map(|(key, used)| (*key, incoming_ref(used)))
             .collect();
-        lists.services_dropped = join_list(&mut uses, &incoming, &mut lists);
+        list_effects.services_dropped = join_list(&mut uses, &incoming, &mut list_effects);
         let mut notified = stored.notified;
-        join_list(&mut notified, &change.watermarks, &mut lists);
-        result.changed |= lists.changed;
-        result.services_dropped += lists.services_dropped;
-        if !lists.changed && decided == stored.decided {
+        join_list(&mut notified, &change.watermarks, &mut list_effects);
+        result.changed |= list_effects.changed;
+        result.services_dropped += list_effects.services_dropped;
+        if !list_effects.changed && decided == stored.decided {
             self.0 = packed;
             return 0;
         }
@@ -336,20 +336,20 @@ impl PackedVisits {
         f: impl FnOnce(Vec<(ServiceKey, ServiceUseRef<'_>)>, Vec<(ServiceKey, TicketTime)>) -> R,
     ) -> R {
         let stored = parse(&self.0);
-        let mut texts = String::with_capacity(stored.visits.len() * 160);
+        let mut buffer = String::with_capacity(stored.visits.len() * 160);
         let ends = stored.visits.iter().map(|visit| {
             let (key, url, rest) = visit.resolve_url(table);
-            packed_id::unpack(visit.ticket, &mut texts);
-            let ticket = texts.len();
-            texts.push_str(url);
-            texts.push_str(rest);
-            (key, visit.stamp, ticket, texts.len())
+            packed_id::unpack(visit.ticket, &mut buffer);
+            let ticket = buffer.len();
+            buffer.push_str(url);
+            buffer.push_str(rest);
+            (key, visit.stamp, ticket, buffer.len())
         });
         let ends: Vec<_> = ends.collect();
         let mut start = 0;
-        let visits = ends.into_iter().map(|(key, stamp, middle, end)| {
-            let ticket = texts.get(start..middle).unwrap_or_default();
-            let url = texts.get(middle..end).unwrap_or_default();
+        let visits = ends.into_iter().map(|(key, stamp, ticket_end, end)| {
+            let ticket = buffer.get(start..ticket_end).unwrap_or_default();
+            let url = buffer.get(ticket_end..end).unwrap_or_default();
             start = end;
             (key, ServiceUseRef { stamp, ticket, url })
         });

@@ -28,7 +28,7 @@ pub(crate) struct DeltaLog {
     first: u64,
     capacity: usize,
     /// Size of the changes that the ring has dropped, in bytes.
-    dropped: u64,
+    dropped_bytes: u64,
     /// Ticket time of the latest change.
     head_at: TicketTime,
     /// The sequence number of the latest delta that is not just a session use.
@@ -92,7 +92,7 @@ impl DeltaLog {
             ring: VecDeque::new(),
             first: 1,
             capacity,
-            dropped: 0,
+            dropped_bytes: 0,
             head_at: TicketTime::ZERO,
             last_urgent: 0,
             waits: BTreeMap::new(),
@@ -133,7 +133,7 @@ impl DeltaLog {
         });
         if self.ring.len() > self.capacity {
             if let Some(oldest) = self.ring.pop_front() {
-                self.dropped = oldest.end;
+                self.dropped_bytes = oldest.end;
             }
             self.first += 1;
         }
@@ -142,7 +142,7 @@ impl DeltaLog {
 
     /// Size of the whole stream so far, in bytes.
     fn total_bytes(&self) -> u64 {
-        self.ring.back().map_or(self.dropped, |slot| slot.end)
+        self.ring.back().map_or(self.dropped_bytes, |slot| slot.end)
     }
 
     fn slot(&self, seq: u64) -> Option<&LogSlot> {
@@ -151,11 +151,11 @@ impl DeltaLog {
     }
 
     /// Whether the changes from `next` on exceed one batch.
-    pub(crate) fn fills_batch(&self, next: u64, count: usize, bytes: usize) -> bool {
-        let too_many = self.head().saturating_sub(next) >= count as u64;
+    pub(crate) fn fills_batch(&self, next: u64, max_deltas: usize, max_bytes: usize) -> bool {
+        let too_many = self.head().saturating_sub(next) >= max_deltas as u64;
         let before = next.checked_sub(1).and_then(|seq| self.slot(seq));
-        let before = before.map_or(self.dropped, |slot| slot.end);
-        too_many || self.total_bytes() - before > bytes as u64
+        let before = before.map_or(self.dropped_bytes, |slot| slot.end);
+        too_many || self.total_bytes() - before > max_bytes as u64
     }
 
     /// When this change was made; `None` if the ring has dropped it.
@@ -173,7 +173,7 @@ impl DeltaLog {
     }
 
     /// The changes from `next` on that fit into a batch; at least one, if there is any.
-    pub(crate) fn batch(&self, next: u64, count: usize, bytes: usize) -> Arc<[Entry]> {
+    pub(crate) fn batch(&self, next: u64, max_deltas: usize, max_bytes: usize) -> Arc<[Entry]> {
         let Some(skip) = next
             .checked_sub(self.first)
             .and_then(|s| usize::try_from(s).ok())
@@ -182,9 +182,9 @@ impl DeltaLog {
         };
         let mut weight = 0;
         let mut batch = Vec::new();
-        for slot in self.ring.iter().skip(skip).take(count) {
+        for slot in self.ring.iter().skip(skip).take(max_deltas) {
             weight += slot.entry.weight();
-            if weight > bytes && !batch.is_empty() {
+            if weight > max_bytes && !batch.is_empty() {
                 break;
             }
             batch.push(Entry::clone(&slot.entry));
@@ -194,8 +194,8 @@ impl DeltaLog {
 
     /// The lowest sequence number for which a command still waits for this peer.
     pub(crate) fn oldest_awaited(&self, peer: &Member) -> Option<u64> {
-        let misses = |wait: &AckWait| wait.missing.contains(peer);
-        let awaited = |(_, waits): &(&u64, &Vec<AckWait>)| waits.iter().any(misses);
+        let awaits_peer = |wait: &AckWait| wait.missing.contains(peer);
+        let awaited = |(_, waits): &(&u64, &Vec<AckWait>)| waits.iter().any(awaits_peer);
         self.waits.iter().find(awaited).map(|(seq, _)| *seq)
     }
 
@@ -265,8 +265,8 @@ impl StreamCursor {
     /// position no longer shows.
     pub(crate) fn record_gap(&mut self, stream: &DeltaLog, is_initial: bool) {
         let oldest = self.lag_since.or_else(|| stream.created_at(stream.tail()));
-        let earlier = self.gap.map(|gap| gap.since);
-        if let Some(since) = [oldest, earlier].into_iter().flatten().min() {
+        let open_gap_since = self.gap.map(|gap| gap.since);
+        if let Some(since) = [oldest, open_gap_since].into_iter().flatten().min() {
             self.gaps += 1;
             self.gap = Some(StreamGap {
                 since,

@@ -40,7 +40,7 @@ impl Engine {
     pub(crate) fn resubscribe(&mut self, origin: &Member) {
         let cutoff = self.now.mono.saturating_sub(RESUBSCRIBE_DELAY);
         let is_overdue = self.peers.by_member(origin).is_some_and(|peer| {
-            peer.link && !peer.inbound.started && peer.inbound.subscribed_at < cutoff
+            peer.is_linked && !peer.inbound.started && peer.inbound.subscribed_at < cutoff
         });
         if is_overdue {
             self.subscribe(origin);
@@ -201,7 +201,7 @@ impl Engine {
         self.apply_validated(&entry, body);
         let seq = self.stream.push(entry, self.now.mono, self.ticket_time());
         for peer in self.peers.iter_mut() {
-            peer.out.refresh_lag(&self.stream);
+            peer.outbound.refresh_lag(&self.stream);
         }
         seq
     }
@@ -219,7 +219,7 @@ impl Engine {
         // anti-entropy. A new peer gets old changes from shards, never from a single stream, which
         // would lack logouts made on other nodes (rule 20). Deltas that a request waits for are
         // always sent, because acknowledgments cover nothing before the start of the stream.
-        let was_subscribed = |peer: &Peer| peer.out.has_subscribed && peer.is_serving();
+        let was_subscribed = |peer: &Peer| peer.outbound.has_subscribed && peer.is_serving();
         let newcomer = have == 0 && !self.peers.by_member(from).is_some_and(was_subscribed);
         let next = match self.stream.oldest_awaited(from) {
             _ if have + 1 >= tail && !newcomer => have + 1,
@@ -230,7 +230,7 @@ impl Engine {
             return;
         };
         let is_starting = is_bootstrapping(peer.phase);
-        let out = &mut peer.out;
+        let out = &mut peer.outbound;
         let old_start = out.start;
         let gap = next > have + 1 && !(newcomer && is_starting);
         if gap {
@@ -267,7 +267,7 @@ impl Engine {
         for (key, services) in services {
             self.merge_services(key, services);
         }
-        let (mono, ack_timeout, resend) = (
+        let (mono, ack_timeout, initial_delay) = (
             self.now.mono,
             self.config.ack_timeout,
             self.config.resend_delay,
@@ -276,7 +276,7 @@ impl Engine {
         let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
-        let out = &mut peer.out;
+        let out = &mut peer.outbound;
         let advanced = applied > out.acked;
         if advanced {
             let ages = self.stream.ages(out.acked, applied, mono);
@@ -293,12 +293,12 @@ impl Engine {
             out.sent_at = 0;
         } else if out.in_flight > 0 && applied >= out.in_flight {
             out.in_flight = 0;
-            out.resend_delay = resend;
+            out.resend_delay = initial_delay;
         }
         out.refresh_lag(&self.stream);
         let lag = out.lag_since.map_or(0, |since| mono.saturating_sub(since));
         peer.lagging &= lag >= ack_timeout;
-        let start = peer.out.start;
+        let start = peer.outbound.start;
         for (op, lost) in self.stream.acknowledge(from, start, applied, false) {
             self.finish_acks(op, lost);
         }
@@ -328,38 +328,41 @@ impl Engine {
                 self.config.batch_interval
             },
         );
-        let (count, bytes) = (self.config.max_batch_deltas, self.config.batch_bytes);
+        let (max_deltas, max_bytes) = (self.config.max_batch_deltas, self.config.batch_bytes);
         let mut next_due = None;
         let due: Vec<Member> = self
             .peers
             .iter()
             .filter(|peer| {
                 peer.is_reachable()
-                    && peer.out.subscribed
-                    && peer.out.in_flight == 0
-                    && peer.out.next <= head
+                    && peer.outbound.subscribed
+                    && peer.outbound.in_flight == 0
+                    && peer.outbound.next <= head
             })
             .filter(|peer| {
-                let uses = self.stream.deferrable_since(peer.out.next);
-                let at = match uses.filter(|_| !draining && self.records_uses(peer)) {
+                let deferrable_since = self.stream.deferrable_since(peer.outbound.next);
+                let due_at = match deferrable_since.filter(|_| !draining && self.records_uses(peer))
+                {
                     Some(since) if since <= peer.heartbeat_at => mono,
                     Some(_) => peer.heartbeat_at + self.config.ping_interval * 5 / 4,
-                    None => peer.out.sent_at + pace,
+                    None => peer.outbound.sent_at + pace,
                 };
-                let full = self.stream.fills_batch(peer.out.next, count, bytes);
-                let due = full || mono >= at || self.stream.is_awaited(peer.out.next);
+                let full = self
+                    .stream
+                    .fills_batch(peer.outbound.next, max_deltas, max_bytes);
+                let due = full || mono >= due_at || self.stream.is_awaited(peer.outbound.next);
                 if !due {
-                    next_due = Some(next_due.map_or(at, |next_due: u64| next_due.min(at)));
+                    next_due = Some(next_due.map_or(due_at, |next_due: u64| next_due.min(due_at)));
                 }
                 due
             })
             .map(|peer| peer.member.clone())
             .collect();
-        if let Some(at) = next_due
-            && (self.paced_until <= mono || self.paced_until > at)
+        if let Some(due_at) = next_due
+            && (self.paced_until <= mono || self.paced_until > due_at)
         {
-            self.paced_until = at;
-            self.timers.set(at, Timer::Pace);
+            self.paced_until = due_at;
+            self.timers.set(due_at, Timer::Pace);
         }
         // Peers at the same position share one batch, which is built and encoded once.
         let mut batches = BTreeMap::new();
@@ -374,13 +377,13 @@ impl Engine {
         let Some(peer) = self.peers.by_member_mut(to) else {
             return;
         };
-        let skips = peer.out.next < tail;
+        let skips = peer.outbound.next < tail;
         if skips {
-            peer.out.record_gap(&self.stream, false);
-            peer.out.next = tail;
-            peer.out.start = tail - 1;
+            peer.outbound.record_gap(&self.stream, false);
+            peer.outbound.next = tail;
+            peer.outbound.start = tail - 1;
         }
-        let first = peer.out.next;
+        let first = peer.outbound.next;
         let batch = || {
             self.stream
                 .batch(first, self.config.max_batch_deltas, self.config.batch_bytes)
@@ -390,15 +393,15 @@ impl Engine {
         if count == 0 {
             return;
         }
-        peer.out.next = first + count;
-        peer.out.in_flight = first + count - 1;
-        peer.out.sent_at = mono;
+        peer.outbound.next = first + count;
+        peer.outbound.in_flight = first + count - 1;
+        peer.outbound.sent_at = mono;
         // Do not resend while the acknowledgment may still be in flight.
-        peer.out.resend_delay = peer
-            .out
+        peer.outbound.resend_delay = peer
+            .outbound
             .resend_delay
             .max(peer.round_trip_timeout().min(MAX_RESEND_DELAY));
-        let (in_flight, resend) = (peer.out.in_flight, peer.out.resend_delay);
+        let (in_flight, resend_delay) = (peer.outbound.in_flight, peer.outbound.resend_delay);
         if skips {
             // The ring has dropped deltas that the peer needs. Announce the gap so that the peer
             // repairs it (rule 19).
@@ -421,8 +424,10 @@ impl Engine {
                 entries,
             },
         );
-        self.timers
-            .set(mono + resend, Timer::Resend(to.node.clone(), in_flight));
+        self.timers.set(
+            mono + resend_delay,
+            Timer::Resend(to.node.clone(), in_flight),
+        );
         if skips {
             self.repair_gap(to);
         }
@@ -433,7 +438,7 @@ impl Engine {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        let out = &mut peer.out;
+        let out = &mut peer.outbound;
         // A later batch may end with the same sequence number. It has a timer of its own.
         if out.in_flight != in_flight || mono < out.sent_at + out.resend_delay {
             return;

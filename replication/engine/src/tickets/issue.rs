@@ -160,9 +160,9 @@ impl Engine {
         // millisecond. The other members cannot derive an adjusted timestamp.
         let mut can_defer = body.view.len() > 1;
         for (service, used) in &mut entry.services {
-            let before = self.store.last_visit_to(&entry.key, *service);
-            can_defer &= used.stamp > before;
-            used.stamp = used.stamp.max(before + 1);
+            let last_visit = self.store.last_visit_to(&entry.key, *service);
+            can_defer &= used.stamp > last_visit;
+            used.stamp = used.stamp.max(last_visit + 1);
         }
         if can_defer {
             self.publish_use(entry);
@@ -219,9 +219,9 @@ impl Engine {
             None => op.holders.push(from.clone()),
             Some(_) => op.refused += 1,
         }
-        let members = op.ticket.body.view.len();
-        let has_quorum = op.holders.len() > members / 2;
-        let quorum_impossible = members - op.refused <= members / 2;
+        let view_size = op.ticket.body.view.len();
+        let has_quorum = op.holders.len() > view_size / 2;
+        let quorum_impossible = view_size - op.refused <= view_size / 2;
         if !has_quorum && !quorum_impossible {
             return;
         }

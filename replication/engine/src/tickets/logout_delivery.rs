@@ -123,10 +123,10 @@ impl Engine {
             return;
         }
         self.logout_owners.last_lost = Some((gone.clone(), self.now.mono));
-        let oldest = self.ticket_time().saturating_sub(MAX_DELIVERY_MS);
+        let cutoff = self.ticket_time().saturating_sub(MAX_DELIVERY_MS);
         self.logout_owners
             .map
-            .retain(|_, (_, since)| *since >= oldest);
+            .retain(|_, (_, since)| *since >= cutoff);
         let orphans = self.logout_owners.owned_by(Some(gone));
         let ownerless = self
             .logout_owners

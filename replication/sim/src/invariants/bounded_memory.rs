@@ -13,20 +13,20 @@ const MAX_DELETION_DELAY_MS: u64 = 8_000;
 
 pub(super) struct BoundedMemory {
     limits: EngineLimits,
-    size: usize,
+    cluster_size: usize,
 }
 
 impl BoundedMemory {
     pub(super) fn new(plan: &SimPlan) -> Self {
         Self {
             limits: plan.limits,
-            size: plan.size,
+            cluster_size: plan.size,
         }
     }
 
     /// The allowance for comparisons and shard requests, which no client started.
     fn internal_operations(&self) -> usize {
-        9 * self.size
+        9 * self.cluster_size
     }
 
     fn check_limits(&self, i: usize, node: &SimNode) -> InvariantResult {
@@ -46,7 +46,7 @@ impl BoundedMemory {
         }
         // During a partition, each side may have reached the limit separately.
         let gauges = node.store.gauges();
-        let limit = self.limits.max_entries.saturating_add(8) * self.size;
+        let limit = self.limits.max_entries.saturating_add(8) * self.cluster_size;
         for kind in [TicketKind::Tgt, TicketKind::Pgt] {
             let (live, stored) = (gauges.tickets(kind), gauges.entries(kind));
             let exceeds = |count, limit| usize::try_from(count).is_ok_and(|count| count > limit);
@@ -76,7 +76,7 @@ impl Invariant for BoundedMemory {
             self.check_limits(i, node)?;
             let status = node.engine.status();
             // By now every operation that a client started has finished or timed out.
-            if status.operations > 2 * self.size {
+            if status.operations > 2 * self.cluster_size {
                 return Err(format!(
                     "node {i} has {} operations left",
                     status.operations

@@ -95,8 +95,8 @@ impl Lag {
             return Ok(());
         };
         // The engine's clock does not move between two inputs.
-        let idle = world.mono(i).saturating_sub(node.last_input_at);
-        if peer.lag + idle < min || (peer.lag > max && !position.has_gap) {
+        let since_last_input = world.mono(i).saturating_sub(node.last_input_at);
+        if peer.lag + since_last_input < min || (peer.lag > max && !position.has_gap) {
             return Err(format!(
                 "node {i} reports a lag of {} µs to {}, but the true lag is {min} µs",
                 peer.lag, peer.node

@@ -44,9 +44,9 @@ impl Invariant for NoResurrection {
                 let Some(ticket) = ledger.tickets.get(*index) else {
                     return Ok(());
                 };
-                let first = ticket.first_sent.get(claim).copied().unwrap_or(0);
+                let first_sent = ticket.first_sent.get(claim).copied().unwrap_or(0);
                 let view = &ticket.body.view;
-                for session in ended_before(ledger, ticket.session, first) {
+                for session in ended_before(ledger, ticket.session, first_sent) {
                     check_acceptance(world, session, response, view)
                         .map_err(|reason| format!("ticket {index}, claim {claim}: {reason}"))?;
                 }
@@ -76,7 +76,7 @@ impl Invariant for NoResurrection {
         else {
             return Ok(());
         };
-        let age = world.now - node.started;
+        let age = world.now - node.started_at;
         for (index, session) in ledger.sessions.iter().enumerate() {
             let due = session
                 .logout_acked
@@ -147,9 +147,9 @@ fn check_logout_replicated(
             && still_alive.contains(&peer.member)
             && !peer.store.is_destroyed(&session.key)
     };
-    let expires = session.body.hard_expiry < world.ticket_time() + 10_000;
+    let expires_soon = session.body.hard_expiry < world.ticket_time() + 10_000;
     match world.running().find(|(_, peer)| lacks_tombstone(peer)) {
-        Some((i, _)) if !expires => Err(format!(
+        Some((i, _)) if !expires_soon => Err(format!(
             "the logout of session {index} was reported as complete, but node {i} has no tombstone"
         )),
         _ => Ok(()),
@@ -202,7 +202,7 @@ fn check_acceptance(
     let restarted = world.nodes[request.node].as_ref().filter(|node| {
         let started_later = session
             .logout_acked
-            .is_some_and(|ended| ended < node.started);
+            .is_some_and(|ended| ended < node.started_at);
         node.process == request.process && started_later
     });
     let is_informed = restarted.is_some() || world.running().any(connected);

@@ -66,7 +66,7 @@ impl Invariant for NothingLost {
         else {
             return Ok(());
         };
-        let age = world.now - node.started;
+        let age = world.now - node.started_at;
         for (index, session) in ledger.sessions.iter().enumerate() {
             let holder = world.running().find(|(h, other)| {
                 *h != i

@@ -45,10 +45,10 @@ impl Invariant for RefreshTokens {
                 let had_rotated = replaced.is_some_and(|at| *at < response.request.sent_at);
                 // A node that has not received the rotation rotates the token itself, or finds out
                 // when the successor is presented. The grace period then starts from that time.
-                let earlier = |at: &u64| *at < response.request.sent_at;
+                let is_before_request = |at: &u64| *at < response.request.sent_at;
                 let last = times_of(*presented)
                     .chain(times_of(presented + 1))
-                    .filter(earlier)
+                    .filter(is_before_request)
                     .max();
                 let is_late = last
                     .is_some_and(|last| response.request.sent_at > last + grace + 3 * TOLERANCE);

@@ -1,7 +1,7 @@
 //! The workload for TOTP codes and other one-time tokens. Attackers who have seen a code race its
 //! user, and a reverse proxy retries requests.
 
-use castor_engine::{AcceptorSet, Code, Command, OneTimeToken, Value};
+use castor_engine::{AcceptorSet, Code, Command, OneTimeToken, OneTimeValue};
 use castor_proto::ids::ClaimId;
 use castor_proto::time::WallMs;
 
@@ -64,8 +64,8 @@ impl Workload {
                 step,
             })
         } else {
-            OneTimeToken::Value(Value {
-                of: credential.into(),
+            OneTimeToken::Value(OneTimeValue {
+                digest: credential.into(),
                 since: WallMs::from_millis(since),
                 until: WallMs::from_millis(since + VALUE_STEPS * world.step_ms),
             })

@@ -83,8 +83,8 @@ impl Workload {
         self.claim_at(first, ticket, node, 1);
         let second = first + self.random.below(80 * MS);
         for _ in 0..self.random.between(2, 3) {
-            let (node, late) = (self.random_node(world), self.random.below(10 * MS));
-            self.claim_at(second + late, ticket, node, 2);
+            let (node, delay) = (self.random_node(world), self.random.below(10 * MS));
+            self.claim_at(second + delay, ticket, node, 2);
         }
         let (node, third) = (
             self.random_node(world),

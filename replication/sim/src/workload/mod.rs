@@ -77,7 +77,7 @@ pub struct Workload {
     codes: bool,
     /// Whether clients refresh tokens.
     refreshes: bool,
-    next: u64,
+    next_request_at: u64,
     scheduled: BinaryHeap<Reverse<(u64, u64, ClientAction)>>,
     serial: u64,
     /// Number of attempts to use a one-time code.
@@ -95,7 +95,7 @@ impl Workload {
             contention: plan.scenario == FaultScenario::Contention,
             codes: plan.scenario == FaultScenario::Codes,
             refreshes: plan.scenario == FaultScenario::Refresh,
-            next: now,
+            next_request_at: now,
             scheduled: BinaryHeap::new(),
             serial: 0,
             attempts: 0,
@@ -106,12 +106,12 @@ impl Workload {
     /// The time of the next action.
     pub fn next_at(&self) -> u64 {
         let action = self.scheduled.peek().map(|Reverse((at, ..))| *at);
-        self.next.min(action.unwrap_or(u64::MAX))
+        self.next_request_at.min(action.unwrap_or(u64::MAX))
     }
 
     /// Stops sending requests.
     pub fn stop(&mut self) {
-        self.next = u64::MAX;
+        self.next_request_at = u64::MAX;
         self.scheduled.clear();
     }
 
@@ -126,9 +126,9 @@ impl Workload {
                 self.perform(world, action);
             }
         }
-        if self.next <= world.now {
+        if self.next_request_at <= world.now {
             self.start_random_request(world);
-            self.next = world.now + self.random.exponential(self.mean_interval);
+            self.next_request_at = world.now + self.random.exponential(self.mean_interval);
         }
     }
 
@@ -210,14 +210,18 @@ impl Workload {
 
     /// Tries an old ticket on every node.
     fn replay(&mut self, world: &mut World) {
-        let last = self.ledger.tickets.len() as u64;
-        let offset = if self.random.once_in(3) { last } else { 120 };
-        let offset = self.random.below(offset).min(last.saturating_sub(1));
-        let ticket = (last - 1 - offset) as usize;
+        let count = self.ledger.tickets.len() as u64;
+        let offset = if self.random.once_in(3) { count } else { 120 };
+        let offset = self.random.below(offset).min(count.saturating_sub(1));
+        let ticket = (count - 1 - offset) as usize;
         let claim = self.random.below(6) as u8;
         for node in 0..world.size() {
-            let same = self.random.once_in(2);
-            let claim = if same { claim } else { claim + 1 + node as u8 };
+            let reuses_claim = self.random.once_in(2);
+            let claim = if reuses_claim {
+                claim
+            } else {
+                claim + 1 + node as u8
+            };
             self.claim(world, node, ticket, claim);
         }
     }

@@ -25,8 +25,11 @@ impl World {
     pub fn command(&mut self, i: usize, command: Command) -> u64 {
         self.next_command += 1;
         let command_id = self.next_command;
-        let stopped = self.frozen.get(&i).map(|(_, until)| *until);
-        match (stopped.filter(|until| *until > self.now), &self.nodes[i]) {
+        let frozen_until = self.frozen.get(&i).map(|(_, until)| *until);
+        match (
+            frozen_until.filter(|until| *until > self.now),
+            &self.nodes[i],
+        ) {
             (Some(until), Some(node)) => {
                 let event = SimEvent::Command {
                     node: i,

@@ -81,7 +81,7 @@ impl World {
             self.clock(i),
         );
         let mut node = SimNode::new(engine, store, stats, self.last_process);
-        node.started = self.now;
+        node.started_at = self.now;
 
         node.wire = self.wire[i];
         self.process_ids.insert(node.member.clone(), node.process);

@@ -428,8 +428,8 @@ impl World {
         }
         if needs_gossip {
             for node in 0..self.nodes.len() {
-                let after = 250 * MS + self.random_below(500 * MS);
-                self.schedule(self.now + after, SimEvent::Clocks { node });
+                let delay = 250 * MS + self.random_below(500 * MS);
+                self.schedule(self.now + delay, SimEvent::Clocks { node });
             }
         }
         if overruled {
@@ -448,9 +448,9 @@ impl World {
             }
         });
         if let Some(node) = self.nodes[i].as_mut()
-            && at < node.wake
+            && at < node.wake_at
         {
-            node.wake = at;
+            node.wake_at = at;
             self.schedule(
                 at,
                 SimEvent::Wake {
@@ -494,7 +494,7 @@ impl World {
         match event {
             SimEvent::Wake { node, process, at } if self.is_running_at(node, process) => {
                 match self.nodes[node].as_mut() {
-                    Some(node) if node.wake == at => node.wake = u64::MAX,
+                    Some(node) if node.wake_at == at => node.wake_at = u64::MAX,
                     _ => return,
                 }
                 self.trace

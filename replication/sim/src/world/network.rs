@@ -98,18 +98,21 @@ impl World {
         let Some(index) = self.nodes.iter().position(is_recipient) else {
             return;
         };
-        let path = self.degraded_paths.get(&(from, index));
-        let votes = self
+        let path_profile = self.degraded_paths.get(&(from, index));
+        let vote_profile = self
             .vote_network
             .as_ref()
             .filter(|_| is_consensus_message(&message));
-        let lane = match message.lane() {
+        let lane_profile = match message.lane() {
             Lane::Bulk => self.bulk_network.as_ref(),
             Lane::Stream => self.stream_network.as_ref(),
             Lane::Fast => None,
         };
-        let mut profile = *votes.or(path).or(lane).unwrap_or(&self.network);
-        if votes.is_some() {
+        let mut profile = *vote_profile
+            .or(path_profile)
+            .or(lane_profile)
+            .unwrap_or(&self.network);
+        if vote_profile.is_some() {
             profile.loss = vote_loss(&message, profile.loss);
         }
         if !self.linked(from, index) || self.random_below(1_000) < profile.loss {

@@ -28,7 +28,7 @@ pub struct SimNode {
     /// Identifies this process. It changes at each restart.
     pub process: ProcessId,
     /// When it started.
-    pub started: u64,
+    pub started_at: u64,
     /// Each head that its stream has had, with the monotonic time at which it was reached.
     pub head_history: Vec<(u64, u64)>,
     /// Time of its latest input, by its own clock.
@@ -50,7 +50,7 @@ pub struct SimNode {
     pub(super) outbox: Vec<(Member, PeerMessage)>,
     pub(super) replies: Vec<(u64, Reply)>,
     pub(super) processed_events: usize,
-    pub(super) wake: u64,
+    pub(super) wake_at: u64,
 }
 
 impl SimNode {
@@ -68,7 +68,7 @@ impl SimNode {
             member,
             events: Vec::new(),
             process,
-            started: 0,
+            started_at: 0,
             head_history: Vec::new(),
             last_input_at: 0,
             last_digest_rpc: BTreeMap::new(),
@@ -81,7 +81,7 @@ impl SimNode {
             outbox: Vec::new(),
             replies: Vec::new(),
             processed_events: 0,
-            wake: u64::MAX,
+            wake_at: u64::MAX,
         }
     }
 

@@ -255,12 +255,12 @@ fn silent_peer_delays_bootstrap_only_briefly() {
     world.run_until("node 1 is linked to node 2", |w| {
         w.node(1).engine.status().peers.iter().any(|p| p.link)
     });
-    let linked = world.now;
+    let linked_at = world.now;
     world.input(1, Input::LinkUp(silent));
     world.input(1, Input::Seeds(castor_engine::SeedStatus::default()));
     world.run_until("the node is ready", |w| w.is_ready(1));
     assert!(world.node(1).store.find(&session).is_some());
-    let waited = world.now - linked;
+    let waited = world.now - linked_at;
     assert!((700 * MS..2_100 * MS).contains(&waited), "{waited}");
 }
 

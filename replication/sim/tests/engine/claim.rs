@@ -53,7 +53,7 @@ fn concurrent_claims_have_one_winner() {
             .collect();
         let valid = claims
             .into_iter()
-            .filter(|number| is_valid(&world.wait_for_claim(*number)))
+            .filter(|command_id| is_valid(&world.wait_for_claim(*command_id)))
             .count();
         assert_eq!(valid, 1, "seed {seed}");
     }
@@ -72,7 +72,7 @@ fn concurrent_claims_on_a_lossy_network_have_at_most_one_winner() {
             .collect();
         let valid = claims
             .into_iter()
-            .filter(|number| is_valid(&world.wait_for_claim(*number)))
+            .filter(|command_id| is_valid(&world.wait_for_claim(*command_id)))
             .count();
         assert!(valid <= 1, "seed {seed}: {valid} claims succeeded");
         winners += valid;

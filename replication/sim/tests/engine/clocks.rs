@@ -278,8 +278,8 @@ fn isolated_node_adopts_the_cluster_time_on_rejoining() {
 fn suspending_a_majority_does_not_extend_lifetimes() {
     let mut world = World::new(3, 9);
     let long = world.log_in(2);
-    let number = world.command(2, World::new_session("bob", 600_000, 0));
-    let castor_engine::Reply::Created(Ok(short)) = world.wait_for_reply(number) else {
+    let command_id = world.command(2, World::new_session("bob", 600_000, 0));
+    let castor_engine::Reply::Created(Ok(short)) = world.wait_for_reply(command_id) else {
         panic!("not created");
     };
     world.run_for(SECOND);

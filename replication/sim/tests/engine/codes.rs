@@ -60,7 +60,7 @@ fn concurrent_claims_for_a_code_have_one_winner() {
         let claims: Vec<u64> = (0..3).map(|i| world.start_code(i, code, i as u8)).collect();
         let outcomes: Vec<ClaimOutcome> = claims
             .into_iter()
-            .map(|n| world.wait_for_claim(n))
+            .map(|command_id| world.wait_for_claim(command_id))
             .collect();
         let winners = outcomes.iter().filter(|outcome| is_valid(outcome)).count();
         assert_eq!(winners, 1, "{outcomes:?}");
@@ -176,8 +176,8 @@ fn only_the_majority_side_accepts_codes() {
 #[test]
 fn nodes_with_different_voter_lists_do_not_vote_together() {
     let mut world = voting_cluster(3, 1);
-    let two = vec![World::name(0), World::name(1)];
-    world.voters[0] = two;
+    let two_voters = vec![World::name(0), World::name(1)];
+    world.voters[0] = two_voters;
     world.crash(0);
     world.start(0);
     world.run_for(VOTING_DELAY);

@@ -39,8 +39,8 @@ fn new_pgt(session: TicketKey) -> Command {
 fn count_created(world: &mut World, attempts: usize, command: impl Fn() -> Command) -> usize {
     let mut created = 0;
     for _ in 0..attempts {
-        let number = world.command(0, command());
-        match world.wait_for_reply(number) {
+        let command_id = world.command(0, command());
+        match world.wait_for_reply(command_id) {
             Reply::Created(Ok(_)) => created += 1,
             Reply::Created(Err(CreateTicketError::Full)) => {}
             other => panic!("{other:?}"),
@@ -79,8 +79,8 @@ fn tombstones_are_limited() {
     let mut world = limited_cluster(3);
     let mut ended = 0;
     while ended <= 3 * LIMIT {
-        let number = world.command(0, new_session());
-        let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
+        let command_id = world.command(0, new_session());
+        let Reply::Created(Ok(created)) = world.wait_for_reply(command_id) else {
             break;
         };
         world.log_out(0, created.body.key());

@@ -36,8 +36,8 @@ fn no_ticket_is_valid_after_an_acknowledged_logout() {
                 matches!(outcome, ClaimOutcome::Destroyed),
                 "seed {seed}: {outcome:?}"
             );
-            let number = world.command(node, World::new_ticket(session, "https://b.example/"));
-            let issued = world.wait_for_reply(number);
+            let command_id = world.command(node, World::new_ticket(session, "https://b.example/"));
+            let issued = world.wait_for_reply(command_id);
             assert!(
                 matches!(issued, Reply::Issued(Err(CreateTicketError::SessionEnded))),
                 "{issued:?}"
@@ -55,7 +55,7 @@ fn logout_lists_services_just_visited_at_other_nodes() {
         let at_1 = world.command(1, World::new_ticket(session, "https://b.example/"));
         world.run_for(world.now % 400);
         let destroyed = world.log_out(2, session);
-        let issued = [at_0, at_1].map(|number| world.wait_for_reply(number));
+        let issued = [at_0, at_1].map(|command_id| world.wait_for_reply(command_id));
         for (reply, url) in issued
             .iter()
             .zip(["https://a.example/", "https://b.example/"])
@@ -91,8 +91,8 @@ fn proxy_ticket_does_not_replace_a_direct_visit() {
     }
     let mut tickets = Vec::new();
     for command in [World::new_ticket(session, url), proxied] {
-        let number = world.command(1, command);
-        match world.wait_for_reply(number) {
+        let command_id = world.command(1, command);
+        match world.wait_for_reply(command_id) {
             Reply::Issued(Ok(issued)) => tickets.push(issued.body.id.as_str().to_owned()),
             other => panic!("not issued: {other:?}"),
         }
@@ -159,8 +159,8 @@ fn login_with_a_service_takes_one_round_trip() {
         let started = world.now;
         let session = World::new_session("ada", 28_800_000, 0);
         let command = World::with_ticket(session, "https://app.example.org/");
-        let number = world.command(0, command);
-        let reply = world.wait_for_reply(number);
+        let command_id = world.command(0, command);
+        let reply = world.wait_for_reply(command_id);
         combined += world.now - started;
         let Reply::SignedIn(Ok((created, Ok(issued)))) = reply else {
             panic!("{reply:?}");
@@ -247,8 +247,8 @@ fn unreachable_peer_delays_only_the_first_login() {
 #[test]
 fn session_used_on_another_node_is_not_idle() {
     let mut world = World::new(3, 8);
-    let number = world.command(0, World::new_session("eve", 28_800_000, 60_000));
-    let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
+    let command_id = world.command(0, World::new_session("eve", 28_800_000, 60_000));
+    let Reply::Created(Ok(created)) = world.wait_for_reply(command_id) else {
         panic!("not created")
     };
     let session = created.body.key();
@@ -266,14 +266,14 @@ fn session_used_on_another_node_is_not_idle() {
         world.node(2).store.find(&session).unwrap().liveness(now),
         TicketLiveness::Idle
     );
-    let number = world.command(
+    let command_id = world.command(
         2,
         Command::Find {
             key: session,
             wait_for_all: true,
         },
     );
-    world.wait_for_reply(number);
+    world.wait_for_reply(command_id);
     assert!(
         !world.node(2).store.is_destroyed(&session),
         "idleness never writes a tombstone"
@@ -541,14 +541,14 @@ fn delivered_logout_is_not_taken_over() {
         .iter()
         .map(|(key, service)| (*key, service.stamp))
         .collect();
-    let number = world.command(
+    let command_id = world.command(
         0,
         Command::LogoutsSent {
             key: session,
             services: notified,
         },
     );
-    world.wait_for_reply(number);
+    world.wait_for_reply(command_id);
     world.run_for(100 * MS);
     world.crash(0);
     world.run_for(10_000 * MS);
@@ -565,8 +565,8 @@ fn delivered_logout_is_not_taken_over() {
 #[test]
 fn ticket_never_outlives_its_root() {
     let mut world = World::new(3, 1);
-    let number = world.command(0, World::new_session("bob", 4_000, 0));
-    let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
+    let command_id = world.command(0, World::new_session("bob", 4_000, 0));
+    let Reply::Created(Ok(created)) = world.wait_for_reply(command_id) else {
         panic!("not created")
     };
     let ticket = world.issue(0, created.body.key());
@@ -577,8 +577,8 @@ fn ticket_never_outlives_its_root() {
 fn expiry_notifies_services_once_if_configured() {
     for notify in [true, false] {
         let mut world = World::with_config(3, 5, move |config| config.logout_on_expiry = notify);
-        let number = world.command(0, World::new_session("eve", 60_000, 0));
-        let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
+        let command_id = world.command(0, World::new_session("eve", 60_000, 0));
+        let Reply::Created(Ok(created)) = world.wait_for_reply(command_id) else {
             panic!("not created")
         };
         let session = created.body.key();
@@ -609,8 +609,8 @@ fn adopted_services_are_included_in_the_logout() {
     world.issue(0, old);
     world.run_for(50 * MS);
     let services = world.node(1).store.services(&old);
-    let number = world.command(1, Command::AdoptServices { key: new, services });
-    world.wait_for_reply(number);
+    let command_id = world.command(1, Command::AdoptServices { key: new, services });
+    world.wait_for_reply(command_id);
     world.run_until("all nodes have the adopted service", |w| {
         (0..3).all(|node| w.node(node).store.services(&new).len() == 1)
     });

@@ -118,22 +118,22 @@ fn session_spreads_after_its_only_recipient_also_crashes() {
 #[test]
 fn peer_that_reports_no_lost_members_is_compared() {
     let (mut world, ..) = crash_after_partial_replication(3, 2, 1);
-    let older = world.node(1).member.clone();
+    let older_peer = world.node(1).member.clone();
     // Freeze node 1, so that the test can reply in its place.
     world.freeze(1, 500 * MS);
     world.gossip_now(0);
     world.run_for(30 * MS);
-    assert!(!world.node(0).engine.is_comparing(&older));
+    assert!(!world.node(0).engine.is_comparing(&older_peer));
     let response = PeerMessage::RoundReply {
-        rpc: world.node(0).last_digest_rpc[&older],
+        rpc: world.node(0).last_digest_rpc[&older_peer],
         position: ReplicationPosition {
-            vector: vec![(older.clone(), 0)],
+            vector: vec![(older_peer.clone(), 0)],
             quiet_ms: 0,
         },
         digests: DigestResponse::States(Vec::new()),
     };
-    world.input(0, Input::Message(older.clone(), response));
-    assert!(world.node(0).engine.is_comparing(&older));
+    world.input(0, Input::Message(older_peer.clone(), response));
+    assert!(world.node(0).engine.is_comparing(&older_peer));
 }
 
 #[test]

@@ -80,8 +80,8 @@ fn old_node_drains_and_rejoins_upgraded() {
         let mut world = mixed_cluster(seed);
         let sessions: Vec<_> = (0..30).map(|i| world.log_in(i % 3)).collect();
         let ticket = world.issue(2, sessions[0]);
-        let number = world.command(2, Command::Drain);
-        world.wait_for_reply(number);
+        let command_id = world.command(2, Command::Drain);
+        world.wait_for_reply(command_id);
         assert!(is_valid(&world.claim(0, &ticket.id, 1)), "seed {seed}");
         world.run_until("node 2 has drained", |w| {
             w.node(2)

@@ -70,7 +70,7 @@ fn linked_peer_is_present_before_gossip_knows_it() {
         let mut world = World::new(3, seed);
         world.crash(1);
         world.run_for(2_500 * MS);
-        gossip_without_second(&mut world);
+        gossip_without_node_1(&mut world);
         world.start(1);
         let member = world.node(1).member.clone();
         let linked = |w: &World| {
@@ -83,7 +83,7 @@ fn linked_peer_is_present_before_gossip_knows_it() {
     }
 }
 
-fn gossip_without_second(world: &mut World) {
+fn gossip_without_node_1(world: &mut World) {
     let third = GossipMember {
         member: world.node(2).member.clone(),
         alive: true,
@@ -109,8 +109,8 @@ fn is_gone(world: &World, observer: usize, subject: usize) -> bool {
 }
 
 fn remove(world: &mut World, observer: usize, node: castor_proto::ids::NodeName) -> MemberRemoval {
-    let number = world.command(observer, Command::Remove(node));
-    match world.wait_for_reply(number) {
+    let command_id = world.command(observer, Command::Remove(node));
+    match world.wait_for_reply(command_id) {
         Reply::Removal(removal) => removal,
         other => panic!("{other:?}"),
     }
@@ -161,7 +161,7 @@ fn only_an_absent_node_can_be_removed() {
 fn removed_partitioned_node_rejoins_and_converges() {
     for seed in 0..20 {
         let mut world = World::new(3, seed);
-        let before = world.log_in(0);
+        let old_session = world.log_in(0);
         world.cut(0, 2);
         world.cut(1, 2);
         world.run_until("node 2 appears absent", |w| is_gone(w, 0, 2));
@@ -170,14 +170,14 @@ fn removed_partitioned_node_rejoins_and_converges() {
             matches!(removal, MemberRemoval::Done(_)),
             "seed {seed}: {removal:?}"
         );
-        world.log_out(0, before);
+        world.log_out(0, old_session);
         let on_majority = world.log_in(1);
         let on_removed = world.log_in(2);
         world.heal();
         world.run_until("all nodes have all changes", |w| {
             let complete = |i: usize| {
                 let store = &w.node(i).store;
-                store.is_destroyed(&before)
+                store.is_destroyed(&old_session)
                     && store.find(&on_majority).is_some()
                     && store.find(&on_removed).is_some()
             };

@@ -25,8 +25,8 @@ fn absent_count(world: &mut World, i: usize) -> usize {
         key: TicketKey([7; 16]),
         wait_for_all: false,
     };
-    let number = world.command(i, find);
-    match world.wait_for_reply(number) {
+    let command_id = world.command(i, find);
+    match world.wait_for_reply(command_id) {
         Reply::Found { absent, .. } => absent,
         other => panic!("{other:?}"),
     }
@@ -95,8 +95,8 @@ fn missing_member_is_counted_until_removed() {
     assert_eq!(absent_count(&mut world, 0), 1);
     assert_eq!(world.log_out(0, session).missing, 1);
     for i in [0, 1] {
-        let number = world.command(i, Command::Remove(World::name(2)));
-        world.wait_for_reply(number);
+        let command_id = world.command(i, Command::Remove(World::name(2)));
+        world.wait_for_reply(command_id);
     }
     world.run_for(DETECTION_TIME);
     assert_eq!(absent_count(&mut world, 0), 0);
@@ -233,9 +233,9 @@ fn smallest_memory_limit_blocks_logins_but_not_sso() {
     world.run_for(DETECTION_TIME);
     let first = world.log_in(0);
     let is_refused = |world: &mut World| {
-        let number = world.command(0, World::new_session("ada", 28_800_000, 0));
+        let command_id = world.command(0, World::new_session("ada", 28_800_000, 0));
         matches!(
-            world.wait_for_reply(number),
+            world.wait_for_reply(command_id),
             Reply::Created(Err(CreateTicketError::Full))
         )
     };

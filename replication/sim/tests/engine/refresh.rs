@@ -10,8 +10,8 @@ const SECOND: u64 = 1_000 * MS;
 fn cluster_with_grant(seed: u64) -> (World, TicketKey) {
     let mut world = World::new(3, seed);
     let session = world.log_in(0);
-    let number = world.command(0, World::new_grant(session));
-    let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
+    let command_id = world.command(0, World::new_grant(session));
+    let Reply::Created(Ok(created)) = world.wait_for_reply(command_id) else {
         panic!("no grant");
     };
     world.run_for(70 * SECOND);

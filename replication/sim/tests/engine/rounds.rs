@@ -241,8 +241,8 @@ fn survivors_of_five_nodes_converge() {
 
 /// Creates a session that all nodes acknowledge and that expires after `lifetime_ms`.
 fn create_short_session(world: &mut World, node: usize, lifetime_ms: u64) -> TicketKey {
-    let number = world.command(node, World::new_session("ada", lifetime_ms, 0));
-    match world.wait_for_reply(number) {
+    let command_id = world.command(node, World::new_session("ada", lifetime_ms, 0));
+    match world.wait_for_reply(command_id) {
         Reply::Created(Ok(created)) => created.body.key(),
         other => panic!("not created: {other:?}"),
     }
@@ -264,8 +264,8 @@ fn missed_logout_is_repaired_shortly_before_expiry() {
                 hard_expiry: world.node(0).store.entry(&session).unwrap().hard_expiry,
                 reason: DestroyReason::Logout,
             };
-            let number = world.command(0, destroy);
-            world.wait_for_reply(number);
+            let command_id = world.command(0, destroy);
+            world.wait_for_reply(command_id);
             assert!(!world.node(2).store.is_destroyed(&session), "seed {seed}");
             world.crash(0);
             let has_logout = |w: &World| w.node(2).store.is_destroyed(&session);
@@ -344,7 +344,7 @@ fn rounds_ignore_deltas_in_flight_but_find_real_differences() {
     let mut world = World::new(9, 1);
     let sessions: Vec<_> = (0..500).map(|i| world.log_in(i % 9)).collect();
     let mut requests = sessions.iter().cycle().zip(0..);
-    let mut work = |world: &mut World, seconds: usize| {
+    let mut run_load = |world: &mut World, seconds: usize| {
         for (session, index) in requests.by_ref().take(100 * seconds) {
             world.issue(index % 9, *session);
             world.run_for(10 * MS);
@@ -352,7 +352,7 @@ fn rounds_ignore_deltas_in_flight_but_find_real_differences() {
     };
     world.run_for(2 * SECOND);
     let before = buckets_listed(&world);
-    work(&mut world, 10);
+    run_load(&mut world, 10);
     assert_eq!(buckets_listed(&world), before);
     // Eight sessions are used at all nodes at once, so their changes come in any order.
     for index in 0..1_000 {
@@ -373,6 +373,6 @@ fn rounds_ignore_deltas_in_flight_but_find_real_differences() {
         covered: 0,
     };
     world.input(1, Input::Message(world.node(0).member.clone(), message));
-    work(&mut world, 20);
+    run_load(&mut world, 20);
     assert!((0..9).all(|i| world.node(i).store.is_destroyed(&key)));
 }

@@ -29,12 +29,12 @@ fn lossy_network_loses_no_session() {
 fn lag_grows_only_while_a_peer_is_silent() {
     let mut world = World::new(3, 1);
     world.log_in(0);
-    let lag = |w: &World, name: usize| {
+    let lag = |w: &World, index: usize| {
         let status = w.node(0).engine.status();
         status
             .peers
             .iter()
-            .find(|peer| peer.node == World::name(name))
+            .find(|peer| peer.node == World::name(index))
             .unwrap()
             .lag
     };
@@ -132,12 +132,12 @@ fn gap_repair_is_complete_under_clock_skew() {
         // Some sessions expire in the current five-minute bucket and some later. None has expired
         // by the peer's clock.
         let lifetimes = [skew_ms.max(0) as u64 + 120_000, 1_200_000];
-        let numbers: Vec<_> = (0..50)
+        let command_ids: Vec<_> = (0..50)
             .map(|i| world.command(0, World::new_session("ada", lifetimes[i % 2], 7_200_000)))
             .collect();
-        let sessions: Vec<_> = numbers
+        let sessions: Vec<_> = command_ids
             .into_iter()
-            .map(|number| match world.wait_for_reply(number) {
+            .map(|command_id| match world.wait_for_reply(command_id) {
                 Reply::Created(Ok(created)) => created.body.key(),
                 other => panic!("not created: {other:?}"),
             })
@@ -271,14 +271,14 @@ fn awaited_deltas_reach_a_peer_that_subscribes_after_a_gap() {
         });
         world.heal();
         // The links come up one after the other. Node 0 waits before node 1 has subscribed.
-        let numbers: Vec<_> = (0..60)
+        let command_ids: Vec<_> = (0..60)
             .map(|_| {
                 world.run_for(5 * MS);
                 world.command(0, World::new_session("ada", 28_800_000, 7_200_000))
             })
             .collect();
-        for number in numbers {
-            world.wait_for_reply(number);
+        for command_id in command_ids {
+            world.wait_for_reply(command_id);
         }
         let partial = world.node(0).stats.create_partial.load(Relaxed);
         assert_eq!(partial, 0, "seed {seed}");
@@ -302,12 +302,12 @@ fn unannounced_gap_triggers_a_new_subscription() {
     };
     world.input(0, Input::Message(peer.clone(), ping));
     // A last-use update, which no request waits for, is sent and lost.
-    let weather = world.network;
+    let original_network = world.network;
     world.network.loss = 1_000;
     world.command(0, World::new_ticket(session, "https://app.example.org/"));
     let duplicate = PeerMessage::Subscribe { nonce: 77, have: 0 };
     world.input(0, Input::Message(peer, duplicate));
-    world.network = weather;
+    world.network = original_network;
     world.run_for(3_000 * MS);
     let late = world.log_in(0);
     assert!(world.node(1).store.find(&late).is_some());
@@ -328,13 +328,13 @@ fn reordered_heartbeat_is_ignored() {
         let status = peers.into_iter().find(|p| p.node == World::name(1));
         status.unwrap().phase
     };
-    let beats = [
+    let heartbeats = [
         (now, Phase::Draining, Phase::Draining),
         (now - 1, Phase::Ready, Phase::Draining),
         (now - 200 * MS, Phase::Bootstrapping, Phase::Draining),
         (now + 1, Phase::Ready, Phase::Ready),
     ];
-    for (sent, reported, expected) in beats {
+    for (sent, reported, expected) in heartbeats {
         let ping = PeerMessage::Ping {
             sent,
             phase: reported,
@@ -503,8 +503,8 @@ fn backlog_of_large_deltas_advances_with_each_ack() {
     for number in 0..300 {
         let session = world.log_in(0);
         let ticket = World::new_ticket(session, &format!("{url}{number}"));
-        let request = world.command(0, ticket);
-        world.wait_for_reply(request);
+        let command_id = world.command(0, ticket);
+        world.wait_for_reply(command_id);
     }
     world.run_for(3_000 * MS);
     let acked = |w: &World| w.node(0).engine.status().peers[0].acked;
@@ -521,13 +521,13 @@ fn backlog_of_large_deltas_advances_with_each_ack() {
     let gaps = times.array_windows().map(|[a, b]| b - a);
     let intervals: Vec<u64> = gaps.collect();
     assert!(intervals.len() > 20, "{intervals:?}");
-    let (rest, full) = intervals.split_last().unwrap();
+    let (last_interval, full_batches) = intervals.split_last().unwrap();
     assert!(
-        full.iter().all(|interval| *interval < PACE / 2),
+        full_batches.iter().all(|interval| *interval < PACE / 2),
         "{intervals:?}"
     );
     assert!(
-        *rest >= PACE / 2,
+        *last_interval >= PACE / 2,
         "the last, partial batch is paced: {intervals:?}"
     );
 }

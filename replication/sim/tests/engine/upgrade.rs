@@ -31,16 +31,16 @@ fn create(
     node: usize,
     command: Command,
 ) -> Result<TicketKey, CreateTicketError> {
-    let number = world.command(node, command);
-    match world.wait_for_reply(number) {
+    let command_id = world.command(node, command);
+    match world.wait_for_reply(command_id) {
         Reply::Created(created) => created.map(|created| created.body.key()),
         other => panic!("{other:?}"),
     }
 }
 
 fn finish_upgrade(world: &mut World, node: usize) -> Vec<NodeName> {
-    let number = world.command(node, Command::FinishUpgrade);
-    match world.wait_for_reply(number) {
+    let command_id = world.command(node, Command::FinishUpgrade);
+    match world.wait_for_reply(command_id) {
         Reply::Upgrade { behind } => behind,
         other => panic!("{other:?}"),
     }
@@ -129,7 +129,7 @@ fn field_known_to_one_node_survives_a_rolling_restart() {
     world.run_until("all nodes converge", World::converged);
     for (i, node) in world.running() {
         let now = node.store.ticket_time(world.mono(i));
-        for (session, elsewhere) in [
+        for (session, on_old_nodes) in [
             (optional, TicketLiveness::Live),
             (essential, TicketLiveness::Unsupported),
         ] {
@@ -138,7 +138,7 @@ fn field_known_to_one_node_survives_a_rolling_restart() {
             let expected = if i == 0 {
                 TicketLiveness::Live
             } else {
-                elsewhere
+                on_old_nodes
             };
             assert_eq!(ticket.liveness(now), expected, "node {i}");
         }

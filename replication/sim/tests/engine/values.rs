@@ -1,34 +1,34 @@
 //! Tests that a single-use value without an issuing node is accepted at most once in the cluster
 //! (rule 23).
 
-use castor_engine::{ClaimOutcome, OneTimeToken, Value};
+use castor_engine::{ClaimOutcome, OneTimeToken, OneTimeValue};
 use castor_proto::time::WallMs;
 use castor_sim::world::{MS, World, is_valid};
 
 /// Longer than a new voter waits before it votes on a value created at its start.
 const VOTING_DELAY: u64 = 100_000 * MS;
 
-fn new_value(world: &World, of: u128, lifetime_ms: u64) -> Value {
+fn new_value(world: &World, digest: u128, lifetime_ms: u64) -> OneTimeValue {
     let since = world.code_step(1) * world.step_ms;
     let until = since + lifetime_ms;
-    Value {
-        of,
+    OneTimeValue {
+        digest,
         since: WallMs::from_millis(since),
         until: WallMs::from_millis(until),
     }
 }
 
-fn use_value(world: &mut World, node: usize, value: Value, claim: u8) -> ClaimOutcome {
-    let number = world.start_token(node, OneTimeToken::Value(value), claim);
-    world.wait_for_claim(number)
+fn use_value(world: &mut World, node: usize, value: OneTimeValue, claim: u8) -> ClaimOutcome {
+    let command_id = world.start_token(node, OneTimeToken::Value(value), claim);
+    world.wait_for_claim(command_id)
 }
 
 #[test]
 fn value_has_one_winner_throughout_its_lifetime() {
     let mut world = World::new(3, 1);
     world.run_for(VOTING_DELAY);
-    for of in 0..300 {
-        let value = new_value(&world, of, 3_600_000);
+    for digest in 0..300 {
+        let value = new_value(&world, digest, 3_600_000);
         let start_claim =
             |world: &mut World, i| world.start_token(i, OneTimeToken::Value(value), i as u8);
         let claims: Vec<u64> = (0..3).map(|i| start_claim(&mut world, i)).collect();
@@ -93,7 +93,7 @@ fn value_stays_used_when_all_clocks_go_back() {
 fn lifetime_over_an_hour_is_refused() {
     let mut world = World::new(3, 1);
     world.run_for(VOTING_DELAY);
-    let value = new_value(&world, 1, Value::MAX_LIFETIME_MS + 1);
+    let value = new_value(&world, 1, OneTimeValue::MAX_LIFETIME_MS + 1);
     let outcome = use_value(&mut world, 0, value, 1);
     assert!(!is_valid(&outcome), "{outcome:?}");
 }

@@ -1,7 +1,7 @@
 //! Tests voters that restart (rule 41) and codes that are decided without the voters (rule 42).
 
 use castor_engine::{
-    AcceptorSet, ClaimOutcome, Code, Command, EngineEvent, MfaQuorum, OneTimeToken, Value,
+    AcceptorSet, ClaimOutcome, Code, Command, EngineEvent, MfaQuorum, OneTimeToken, OneTimeValue,
 };
 use castor_sim::world::{MS, World, is_valid};
 
@@ -26,15 +26,15 @@ fn can_vote(world: &World, i: usize) -> bool {
     world.node(i).engine.status().voting_delay_ms == Some(0)
 }
 
-fn use_with_deciders(
+fn use_with_acceptors(
     world: &mut World,
     i: usize,
-    once: OneTimeToken,
-    deciders: &AcceptorSet,
+    token: OneTimeToken,
+    acceptors: &AcceptorSet,
     claim: u8,
 ) -> ClaimOutcome {
-    let number = world.start_token_with(i, once, deciders.clone(), claim);
-    world.wait_for_claim(number)
+    let command_id = world.start_token_with(i, token, acceptors.clone(), claim);
+    world.wait_for_claim(command_id)
 }
 
 fn live_members(world: &World, i: usize) -> AcceptorSet {
@@ -111,13 +111,13 @@ fn challenge_outlives_expired_codes() {
     let since = world.true_time();
     assert!(is_valid(&world.use_code(0, code(&world, 0), 1)));
     world.run_for(300_000 * MS);
-    let until = since + Value::MAX_LIFETIME_MS;
-    let challenge = OneTimeToken::Value(Value {
-        of: 1,
+    let until = since + OneTimeValue::MAX_LIFETIME_MS;
+    let challenge = OneTimeToken::Value(OneTimeValue {
+        digest: 1,
         since,
         until,
     });
-    let outcome = use_with_deciders(&mut world, 0, challenge, &AcceptorSet::Voters, 1);
+    let outcome = use_with_acceptors(&mut world, 0, challenge, &AcceptorSet::Voters, 1);
     assert!(is_valid(&outcome), "{outcome:?}");
 }
 
@@ -125,7 +125,7 @@ fn challenge_outlives_expired_codes() {
 fn without_the_voters_a_code_is_used_once_on_each_side() {
     let mut world = voting_cluster();
     let [before, during] = [0, 1].map(|of| OneTimeToken::Code(code(&world, of)));
-    assert!(is_valid(&use_with_deciders(
+    assert!(is_valid(&use_with_acceptors(
         &mut world,
         2,
         before,
@@ -137,26 +137,26 @@ fn without_the_voters_a_code_is_used_once_on_each_side() {
     world.run_for(DETECTION_TIME);
     let (alone, others) = (live_members(&world, 2), live_members(&world, 0));
     assert_eq!(others, live_members(&world, 1));
-    assert!(!is_valid(&use_with_deciders(
+    assert!(!is_valid(&use_with_acceptors(
         &mut world, 2, before, &alone, 2
     )));
-    assert!(is_valid(&use_with_deciders(
+    assert!(is_valid(&use_with_acceptors(
         &mut world, 2, during, &alone, 2
     )));
-    assert!(!is_valid(&use_with_deciders(
+    assert!(!is_valid(&use_with_acceptors(
         &mut world, 2, during, &alone, 3
     )));
-    assert!(is_valid(&use_with_deciders(
+    assert!(is_valid(&use_with_acceptors(
         &mut world, 1, during, &others, 4
     )));
-    assert!(!is_valid(&use_with_deciders(
+    assert!(!is_valid(&use_with_acceptors(
         &mut world, 0, during, &others, 5
     )));
     world.heal();
     world.run_for(DETECTION_TIME);
-    for deciders in [live_members(&world, 0), AcceptorSet::Voters] {
-        assert!(!is_valid(&use_with_deciders(
-            &mut world, 1, during, &deciders, 6
+    for acceptors in [live_members(&world, 0), AcceptorSet::Voters] {
+        assert!(!is_valid(&use_with_acceptors(
+            &mut world, 1, during, &acceptors, 6
         )));
     }
 }
@@ -165,14 +165,14 @@ fn without_the_voters_a_code_is_used_once_on_each_side() {
 fn members_chosen_for_a_challenge_abstain_after_a_restart() {
     let mut world = World::new(3, 1);
     let since = world.true_time();
-    let until = since + Value::MAX_LIFETIME_MS;
-    let challenge = OneTimeToken::Value(Value {
-        of: 1,
+    let until = since + OneTimeValue::MAX_LIFETIME_MS;
+    let challenge = OneTimeToken::Value(OneTimeValue {
+        digest: 1,
         since,
         until,
     });
     let chosen = live_members(&world, 0);
-    assert!(is_valid(&use_with_deciders(
+    assert!(is_valid(&use_with_acceptors(
         &mut world, 0, challenge, &chosen, 1
     )));
     for i in 0..3 {
@@ -180,7 +180,7 @@ fn members_chosen_for_a_challenge_abstain_after_a_restart() {
         world.start(i);
     }
     world.run_for(2 * DETECTION_TIME);
-    assert!(!is_valid(&use_with_deciders(
+    assert!(!is_valid(&use_with_acceptors(
         &mut world, 0, challenge, &chosen, 2
     )));
 }

@@ -66,7 +66,7 @@ fn claim_all(
     let claims: Vec<u64> = claims.collect();
     let outcomes = claims
         .into_iter()
-        .map(|number| world.wait_for_claim(number));
+        .map(|command_id| world.wait_for_claim(command_id));
     outcomes.enumerate().collect()
 }
 
@@ -74,11 +74,11 @@ fn claim_all(
 fn view_has_its_majority_at_the_issuing_site() {
     for seed in 0..20 {
         let mut world = two_sites(seed);
-        let shapes: Vec<_> = issue_at_each_node(&mut world)
+        let distributions: Vec<_> = issue_at_each_node(&mut world)
             .iter()
             .map(|t| view_distribution(t))
             .collect();
-        assert_eq!(shapes, [(2, 1), (2, 1), (1, 2), (1, 2), (1, 2)]);
+        assert_eq!(distributions, [(2, 1), (2, 1), (1, 2), (1, 2), (1, 2)]);
     }
 }
 
@@ -184,8 +184,8 @@ fn cross_site_latency_delays_only_logins() {
                 unresolved_hint: false,
                 claim: ClaimId([1; 16]),
             };
-            let number = world.command(*validator, claim);
-            assert!(is_valid(&world.wait_for_claim(number)));
+            let command_id = world.command(*validator, claim);
+            assert!(is_valid(&world.wait_for_claim(command_id)));
             let elapsed = world.now - started;
             assert!(
                 elapsed < LINK_DELAY,

@@ -153,10 +153,10 @@ fn reports_all_clocks_if_no_majority_agrees() {
 #[test]
 fn reports_different_key_rings() {
     assert_eq!(check_key_rings(&healthy_cluster()), CheckOutcome::Passed);
-    let other = cluster_with(|diagnostics| {
+    let diverged = cluster_with(|diagnostics| {
         report_mut(diagnostics, "cas2").keys = "0000000b 22222222".to_owned()
     });
-    let message = expect_single_finding(check_key_rings(&other), "keys-differ");
+    let message = expect_single_finding(check_key_rings(&diverged), "keys-differ");
     assert!(
         message.contains("cas1 and cas3 (current key 0000000a), cas2 (current key 0000000b)"),
         "{message}"
@@ -202,7 +202,7 @@ fn reports_node_that_needs_restart() {
 #[test]
 fn reports_differences_with_their_location() {
     assert_eq!(check_consistency(&healthy_cluster()), CheckOutcome::Passed);
-    let differs = |kind, names: &[&str]| {
+    let with_difference = |kind, names: &[&str]| {
         cluster_with(|diagnostics| {
             diagnostics.differences = vec![NodeDifference {
                 kind,
@@ -212,7 +212,10 @@ fn reports_differences_with_their_location() {
         })
     };
     let message = expect_single_finding(
-        check_consistency(&differs(DifferenceKind::Definitions, &["App-1.json"])),
+        check_consistency(&with_difference(
+            DifferenceKind::Definitions,
+            &["App-1.json"],
+        )),
         "definitions-differ",
     );
     assert_eq!(
@@ -220,7 +223,7 @@ fn reports_differences_with_their_location() {
         "cas2 and cas1 have different service definitions; look at App-1.json."
     );
     let message = expect_single_finding(
-        check_consistency(&differs(DifferenceKind::Settings, &[])),
+        check_consistency(&with_difference(DifferenceKind::Settings, &[])),
         "settings-differ",
     );
     assert!(
@@ -228,7 +231,7 @@ fn reports_differences_with_their_location() {
         "{message}"
     );
     let message = expect_single_finding(
-        check_consistency(&differs(DifferenceKind::Users, &["users"])),
+        check_consistency(&with_difference(DifferenceKind::Users, &["users"])),
         "users-differ",
     );
     assert_eq!(message, "cas2 and cas1 have different users files.");

@@ -194,12 +194,12 @@ pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> anyhow::Result<Vec<L
             Ok(token)
         });
         // *Security*: a long value in the serial column may really be the secret.
-        let name = match &token {
+        let label = match &token {
             Ok(_) => String::new(),
             Err(_) if serial.len() < 20 => format!("line {}, {serial}", row.line),
             Err(_) => format!("line {}", row.line),
         };
-        (name, token)
+        (label, token)
     });
     let tokens: Vec<_> = tokens.collect();
     notes.extend(
@@ -381,7 +381,7 @@ fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
             Some(TokenColumn::Digits | TokenColumn::Period) if index == 0 => {
                 Some(TokenColumn::Serial)
             }
-            setting => setting.or(Some(TokenColumn::Serial)),
+            parameter => parameter.or(Some(TokenColumn::Serial)),
         };
         let guess = guess.filter(|guess| !assigned.contains(guess));
         assigned.extend(guess);

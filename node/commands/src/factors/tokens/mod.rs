@@ -247,7 +247,7 @@ fn import(args: &ImportTokensArgs) -> CommandResult {
     let (mut imported, mut existing) = (0, Vec::new());
     for batch in parsed.tokens.chunks(TOKENS_PER_REQUEST) {
         let body = json!({ "tokens": batch, "trial": args.dry_run });
-        let response = client.send_json("/admin/v1/factors/tokens/import", &body)?;
+        let response = client.post_json_quietly("/admin/v1/factors/tokens/import", &body)?;
         let batch: FactorImportResult = parse_response(&response)?;
         imported += batch.imported;
         let escape_all = |texts: Vec<String>| texts.into_iter().map(|text| sanitize(&text));

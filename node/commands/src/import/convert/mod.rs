@@ -156,11 +156,11 @@ pub(super) fn import_with_accounts(
     import.report_order();
     import
         .outcomes
-        .extend(overridden.into_iter().map(|earlier| PropertyOutcome {
-            line: earlier.property.line,
-            name: earlier.property.name,
+        .extend(overridden.into_iter().map(|replaced| PropertyOutcome {
+            line: replaced.property.line,
+            name: replaced.property.name,
             status: ImportStatus::Overridden,
-            note: format!("line {} overrides it", earlier.by_line),
+            note: format!("line {} overrides it", replaced.by_line),
         }));
     import.outcomes.sort_by_key(|outcome| outcome.line);
     match validate_toml(&import.to_toml("")) {
@@ -343,9 +343,9 @@ impl ConfigImport {
             .iter()
             .filter(|o| o.needs_attention())
             .collect();
-        let is_new = |item: &&PropertyOutcome| {
+        let is_new = |decision: &&PropertyOutcome| {
             let mut outcomes = self.outcomes.iter();
-            !outcomes.any(|other| other.line == item.line && other.note == item.note)
+            !outcomes.any(|other| other.line == decision.line && other.note == decision.note)
         };
         items.extend(self.group_decisions.iter().filter(is_new));
         items.sort_by_key(|outcome| outcome.line);
@@ -364,16 +364,17 @@ impl ConfigImport {
             Some((_, origin)) => format!("  # {}", sanitize(origin)),
             None => String::new(),
         };
-        let to_check = self
+        let review_notes = self
             .outcomes
             .iter()
             .filter(|item| matches!(item.status, ImportStatus::NeedsReview(_)));
-        let to_check = to_check.map(|item| format!("# To check: {}\n", sanitize(&item.note)));
+        let review_notes =
+            review_notes.map(|item| format!("# To check: {}\n", sanitize(&item.note)));
         let incomplete = self.incomplete.iter().map(|item| comment_out(item));
         format!(
             "# From {name}. Each node also needs: node.name, [cluster], [http.tls] or a local\n\
              # http.listen, http.trusted_proxies, authn.file.path.\n{}{}{}{}",
-            to_check.collect::<String>(),
+            review_notes.collect::<String>(),
             render_settings(settings, comment_for),
             self.render_tables(),
             incomplete.collect::<String>()
@@ -498,17 +499,17 @@ impl ConfigImport {
     /// has set it.
     fn derive_public_url(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
         let mut properties = properties.iter();
-        let Some(name) =
-            properties.find(|item| current_name(&item.canonical()) == "cas.server.name")
+        let Some(server_name) =
+            properties.find(|property| current_name(&property.canonical()) == "cas.server.name")
         else {
             return;
         };
         if let Some((url, origin)) = self.settings.get("http.public_url") {
-            let address = placeholders.resolve(&name.value).unwrap_or_default();
-            if !url.as_str().is_some_and(|url| url.starts_with(&address)) {
+            let server_url = placeholders.resolve(&server_name.value).unwrap_or_default();
+            if !url.as_str().is_some_and(|url| url.starts_with(&server_url)) {
                 let reason = format!("{origin} overrides it with another URL");
                 self.set_result(
-                    name.line,
+                    server_name.line,
                     ImportStatus::NotSupported { security: false },
                     reason,
                 );
@@ -524,13 +525,13 @@ impl ConfigImport {
             values::server_prefix(&url).and_then(|mapped| check_settings(mapped, &self.settings))
         };
         let outcome = placeholders
-            .resolve(&name.value)
+            .resolve(&server_name.value)
             .map_err(anyhow::Error::from)
             .and_then(build_url);
         let (status, note) = match outcome {
             Ok(mapped) => {
                 for (key, value) in &mapped {
-                    let origin = || (value.clone(), name.name.clone());
+                    let origin = || (value.clone(), server_name.name.clone());
                     self.settings.entry(key).or_insert_with(origin);
                 }
                 mapped_status(mapped)
@@ -540,7 +541,7 @@ impl ConfigImport {
                 reason.to_string(),
             ),
         };
-        self.set_result(name.line, status, note);
+        self.set_result(server_name.line, status, note);
     }
 
     /// Imports external IdPs, Duo and the hook. They all need the public URL to redirect users

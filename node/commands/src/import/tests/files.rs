@@ -189,8 +189,11 @@ fn exit_code_shows_whether_review_is_needed() {
     run_import(&[&good, "--json"]).unwrap();
     run_import(&[&good, "--out", &out]).unwrap();
     load_config(&std::fs::read_to_string(&out).unwrap());
-    let again = run_import(&[&good, "--out", &out]).unwrap_err();
-    assert!(matches!(again, CommandError::Failed(_)), "{again:?}");
+    let overwrite_error = run_import(&[&good, "--out", &out]).unwrap_err();
+    assert!(
+        matches!(overwrite_error, CommandError::Failed(_)),
+        "{overwrite_error:?}"
+    );
     let failed = run_import(&[&bad, "--out", &out, "--force"]).unwrap_err();
     let CommandError::Failed(error) = failed else {
         panic!("{failed:?}");

@@ -196,13 +196,13 @@ fn each_client_type_keeps_issuer_callback_and_user_names() {
         let (_, idp) = import_single(&format!(
             "{text}{LDAP}cas.authn.pac4j.core.typed-id-used=true\n"
         ));
-        let address = match idp.protocol() {
+        let idp_url = match idp.protocol() {
             Some(UpstreamProtocolConfig::Oidc(oidc)) => &*oidc.issuer,
             Some(UpstreamProtocolConfig::Cas(cas)) if cas.version == 2 => &*cas.url,
             _ => "",
         };
         assert_eq!(
-            (address, idp.callback_style(), &*idp.user),
+            (idp_url, idp.callback_style(), &*idp.user),
             (issuer, style, user)
         );
         assert_eq!(idp.prefix, Some(format!("org.pac4j.{class}#")));
@@ -239,8 +239,8 @@ fn callback_url_is_preserved_or_reported() {
     }
     let (import, idp) = import_single(&provider_lines("github", "id=castor secret=s3cret"));
     assert_eq!(idp.name, "github");
-    let address = "register https://sso.example.edu/cas/login?client_name=github";
-    assert!(render_text(&import).contains(address));
+    let expected_note = "register https://sso.example.edu/cas/login?client_name=github";
+    assert!(render_text(&import).contains(expected_note));
 }
 
 #[test]
@@ -337,7 +337,8 @@ fn unsafe_or_unreadable_property_blocks_import() {
         ))
     };
     let core = |line| format!("{}cas.authn.pac4j.core.{line}\n", generic_oidc(""));
-    let address = "name-id-policy-format=urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress";
+    let email_name_id =
+        "name-id-policy-format=urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress";
     for (text, expected) in [
         (
             generic_oidc("principal-attribute-id=email"),
@@ -348,7 +349,7 @@ fn unsafe_or_unreadable_property_blocks_import() {
             generic_oidc("principal-id-attribute=uid mapped-claims=email->uid"),
             "requires domains",
         ),
-        (saml(address), "requires domains"),
+        (saml(email_name_id), "requires domains"),
         (azure("tenant=organizations"), "all tenants"),
         (azure(""), "all tenants"),
         (
@@ -383,8 +384,8 @@ fn unsafe_or_unreadable_property_blocks_import() {
         );
         assert!(import.to_toml("").contains("# [[authn.upstream]]"));
     }
-    let (mail, _) = import_idps(&generic_oidc("principal-attribute-id=email"));
-    let idp = &uncomment_and_load(&mail, &["domains"])[0];
+    let (email_import, _) = import_idps(&generic_oidc("principal-attribute-id=email"));
+    let idp = &uncomment_and_load(&email_import, &["domains"])[0];
     assert_eq!((&*idp.domains[0], &idp.prefix), ("example.edu", &None));
 
     let without_url = import(&generic_oidc("")).unwrap();
@@ -397,12 +398,12 @@ fn unsafe_or_unreadable_property_blocks_import() {
 
 #[test]
 fn properties_that_weaken_checks_are_refused() {
-    let other = |extra| provider_lines("oauth2[0]", extra);
+    let oauth2 = |extra| provider_lines("oauth2[0]", extra);
     for (text, field) in [
         (saml("all-signature-validation-disabled=true"), "disabled"),
         (generic_oidc("allow-unsigned-id-tokens=TRUE"), "tokens"),
         (generic_oidc("response-type=id_token"), "response-type"),
-        (other("id=a with-state=false"), "with-state"),
+        (oauth2("id=a with-state=false"), "with-state"),
     ] {
         let (import, _) = import_idps(&text);
         let row = outcome_for(&import, field);

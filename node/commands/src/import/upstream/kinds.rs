@@ -62,13 +62,13 @@ impl Pac4jClientKind {
     /// Splits a canonical name under `cas.authn.pac4j.` into client type, index and field.
     pub(super) fn split_property(name: &str) -> Option<(Self, usize, &str)> {
         let (first, rest) = name.split_at_checked(name.find(['.', '['])?)?;
-        let (number, field) = split_index(rest)?;
+        let (index, field) = split_index(rest)?;
         let kind = match first {
             "oidc" => {
                 let mut kinds = OIDC_KINDS.iter();
                 let matched = kinds
-                    .find_map(|(prefix, kind)| Some((*kind, number, field.strip_prefix(prefix)?)));
-                return matched.or(Some((Self::LegacyOidc, number, field)));
+                    .find_map(|(prefix, kind)| Some((*kind, index, field.strip_prefix(prefix)?)));
+                return matched.or(Some((Self::LegacyOidc, index, field)));
             }
             "saml" => Self::Saml,
             "cas" => Self::Cas,
@@ -77,13 +77,13 @@ impl Pac4jClientKind {
             "orcid" => Self::Orcid,
             "oauth2" => Self::OAuth,
             _ => {
-                let number = UNSUPPORTED_SOCIAL_CLIENTS
+                let index = UNSUPPORTED_SOCIAL_CLIENTS
                     .iter()
                     .position(|candidate| *candidate == first)?;
-                return Some((Self::Social, number, field));
+                return Some((Self::Social, index, field));
             }
         };
-        Some((kind, number, field))
+        Some((kind, index, field))
     }
 
     /// Returns advice for the operator if this type cannot be imported.
@@ -107,14 +107,14 @@ impl Pac4jClientKind {
     }
 
     /// Returns the name for a client without `client-name`.
-    pub(super) fn default_name(self, number: usize) -> String {
+    pub(super) fn default_name(self, index: usize) -> String {
         match self {
             Self::GitHub => "github".to_owned(),
             Self::GoogleOAuth => "google".to_owned(),
             Self::Orcid => "orcid".to_owned(),
-            Self::Saml => format!("saml{number}"),
-            Self::Cas => format!("cas{number}"),
-            _ => format!("oidc{number}"),
+            Self::Saml => format!("saml{index}"),
+            Self::Cas => format!("cas{index}"),
+            _ => format!("oidc{index}"),
         }
     }
 
@@ -154,20 +154,24 @@ pub(super) fn select_active(
     let is_oidc =
         |kind: Pac4jClientKind| OIDC_KINDS.iter().any(|(_, candidate)| *candidate == kind);
     let mut active: Vec<(Pac4jClientKind, usize, PropertyGroup)> = Vec::new();
-    for ((kind, number), group) in groups {
-        let takes_precedence = |(other, index, group): &(Pac4jClientKind, usize, PropertyGroup)| {
-            is_oidc(kind) && is_oidc(*other) && *index == number && group.has("id")
-        };
+    for ((kind, index), group) in groups {
+        let takes_precedence =
+            |(other, other_index, group): &(Pac4jClientKind, usize, PropertyGroup)| {
+                is_oidc(kind) && is_oidc(*other) && *other_index == index && group.has("id")
+            };
         // A missing field may be set in a profile's file, but an empty one is deliberate.
-        let needed = ["id", "loginurl", "keystorepath"];
+        let required_fields = ["id", "loginurl", "keystorepath"];
         let reason = if group.is_false("enabled") {
             "the IdP is disabled"
-        } else if needed.iter().any(|field| group.peek(field) == Some("")) {
+        } else if required_fields
+            .iter()
+            .any(|field| group.peek(field) == Some(""))
+        {
             "Apereo CAS does not use this IdP, because its id, login-url or keystore-path is empty"
         } else if active.iter().any(takes_precedence) {
             "Apereo CAS uses another type of IdP with this index"
         } else {
-            active.push((kind, number, group));
+            active.push((kind, index, group));
             continue;
         };
         group.write_outcomes(&ImportStatus::NotNeeded, reason, outcomes);

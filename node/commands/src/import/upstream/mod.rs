@@ -89,11 +89,11 @@ pub(super) fn import(
     let mut groups: BTreeMap<(Pac4jClientKind, usize), PropertyGroup> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
-        if let Some((kind, number, field)) = canonical
+        if let Some((kind, index, field)) = canonical
             .strip_prefix(PREFIX)
             .and_then(Pac4jClientKind::split_property)
         {
-            let group = groups.entry((kind, number)).or_default();
+            let group = groups.entry((kind, index)).or_default();
             group.add(field, property, placeholders);
         }
     }
@@ -103,7 +103,7 @@ pub(super) fn import(
     let mut user_mapping = UserMapping::new(properties, placeholders, kinds);
     user_mapping.has_accounts |= has_accounts;
     let mut imported = ImportedIdps::default();
-    for (kind, number, mut group) in active {
+    for (kind, index, mut group) in active {
         if let Some(reason) = kind.unsupported_reason() {
             group.apply_rules(kinds::UNSUPPORTED_IDP_RULES);
             group.write_outcomes(
@@ -113,7 +113,7 @@ pub(super) fn import(
             );
             continue;
         }
-        let mut provider = IdpDraft::new(kind, number, group);
+        let mut provider = IdpDraft::new(kind, index, group);
         provider.read(public_url);
         user_mapping.apply(&mut provider);
         provider.finish(&mut imported, outcomes);
@@ -156,11 +156,11 @@ fn validation_error(tables: Vec<Value>) -> Option<String> {
 }
 
 impl IdpDraft {
-    fn new(kind: Pac4jClientKind, number: usize, mut group: PropertyGroup) -> Self {
+    fn new(kind: Pac4jClientKind, index: usize, mut group: PropertyGroup) -> Self {
         let name = group.value("clientname");
         let mut provider = Self {
             kind,
-            name: name.unwrap_or_else(|| kind.default_name(number)),
+            name: name.unwrap_or_else(|| kind.default_name(index)),
             group,
             table: Table::new(),
             choices: Vec::new(),
@@ -225,8 +225,8 @@ impl IdpDraft {
     fn url_field(&mut self, field: &str) -> Option<String> {
         let url = self.group.value(field)?;
         // Not `user_info`: the password may contain a character that ends the authority.
-        let host = Url::parse(&url).and_then(|url| url.without_scheme().split('/').next());
-        if host.is_some_and(|host| host.contains('@')) {
+        let authority = Url::parse(&url).and_then(|url| url.without_scheme().split('/').next());
+        if authority.is_some_and(|authority| authority.contains('@')) {
             let reason = "has a user name or password in the URL, which Castor does not send: remove them \
                  from the URL";
             self.group.mark_manual(field, reason);

@@ -175,15 +175,15 @@ impl IdpDraft {
     fn read_key(&mut self) {
         let file = self.file_path("-saml.pem");
         self.set("saml.key_files", vec![&*file], &[]);
-        let store = self.group.peek("keystorepath").and_then(absolute_path);
+        let keystore = self.group.peek("keystorepath").and_then(absolute_path);
         let alias = self
             .group
             .peek("keystorealias")
             .filter(|name| !name.is_empty());
-        let commands = key_export_script(store.as_deref().unwrap_or("KEYSTORE"), alias, &file);
+        let commands = key_export_script(keystore.as_deref().unwrap_or("KEYSTORE"), alias, &file);
         self.commands.push(commands);
         let mut note = format!("the IdP trusts this key: create {file} with the commands below");
-        if store.is_none() {
+        if keystore.is_none() {
             note.push_str(", replacing KEYSTORE with the path of the keystore");
         }
         if self.group.has("keystorepath") {
@@ -207,16 +207,16 @@ fn absolute_path(location: &str) -> Option<String> {
 /// In keystores created by Apereo CAS, the key has its own password. From a JKS file, keytool can
 /// export such a key by alias. From a PKCS #12 file only OpenSSL can, and it then fails on the
 /// certificate, which uses the store password.
-fn key_export_script(store: &str, alias: Option<&str>, file: &str) -> String {
+fn key_export_script(keystore: &str, alias: Option<&str>, file: &str) -> String {
     let shell_quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let alias = alias.map_or_else(
         || r#"$(keytool -list -keystore "$store" -storepass:env STORE | grep -m1 PrivateKeyEntry | cut -d, -f1)"#.to_owned(),
         shell_quote,
     );
-    let (store, file) = (shell_quote(store), shell_quote(file));
+    let (keystore, file) = (shell_quote(keystore), shell_quote(file));
     format!(
         r#"(
-  set -e; umask 077; store={store}; pem={file}
+  set -e; umask 077; store={keystore}; pem={file}
   tmp=$(mktemp -d); trap 'rm -r "$tmp"' EXIT; export STORE KEY
   read -rsp 'keystore-password: ' STORE; echo; read -rsp 'private-key-password: ' KEY; echo
   alias={alias}

@@ -219,13 +219,13 @@ pub(super) fn with_dummy_user_mapping(table: &Table) -> Table {
 fn is_email_attribute(attribute: &str) -> bool {
     let table = Table::from_iter(["name", "user"].map(|key| (key.to_owned(), attribute.into())));
     let parsed = UpstreamConfig::deserialize(Value::Table(with_dummy_user_mapping(&table)));
-    parsed.is_ok_and(|entry| entry.identifies_by_email())
+    parsed.is_ok_and(|idp| idp.identifies_by_email())
 }
 
 /// Returns whether users can log in to Apereo CAS without an external IdP.
 fn has_local_accounts(properties: &[Property]) -> bool {
-    let disables_static_users = |entry: &Property| {
-        entry.canonical() == "cas.authn.accept.enabled" && entry.value.trim() == "false"
+    let disables_static_users = |property: &Property| {
+        property.canonical() == "cas.authn.accept.enabled" && property.value.trim() == "false"
     };
     let has_static_users = !properties.iter().any(disables_static_users);
     properties.iter().any(|property| {

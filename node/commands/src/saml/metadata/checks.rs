@@ -143,7 +143,9 @@ fn check_ui_info(entity: &IdpEntity) -> MetadataCheck {
         if elements.is_empty() {
             check.error(format!("There is no {name}."), set_remedy(key, example));
         } else if name == "DisplayName"
-            && elements.iter().any(|item| element_text(item) == "Castor")
+            && elements
+                .iter()
+                .any(|element| element_text(element) == "Castor")
         {
             check.error(
                 "Users would have to look for your institution under the name Castor.",
@@ -251,8 +253,8 @@ fn check_organization(entity: &IdpEntity) -> MetadataCheck {
     let english = |elements: Vec<&Element>| {
         let element = elements
             .into_iter()
-            .find(|item| language(item) == Some("en"));
-        element.map(|item| element_text(item).to_owned())
+            .find(|candidate| language(candidate) == Some("en"));
+        element.map(|candidate| element_text(candidate).to_owned())
     };
     let [ui_name, org_name] = [
         entity.ui_info("DisplayName"),
@@ -390,7 +392,7 @@ fn check_error_page(entity: &IdpEntity, probe: &PageProbe) -> MetadataCheck {
 pub(super) fn check_categories(entity: &IdpEntity, released: &[String]) -> MetadataCheck {
     let mut check = MetadataCheck::new(11, "entity categories");
     let announced = entity.attribute_values(CATEGORY_SUPPORT);
-    let announce = match released {
+    let announce_command = match released {
         [] => "castor settings unset federation.categories".to_owned(),
         _ => format!(
             "castor settings set federation.categories {}",
@@ -399,26 +401,24 @@ pub(super) fn check_categories(entity: &IdpEntity, released: &[String]) -> Metad
     };
     for category in announced
         .iter()
-        .filter(|item| !released.iter().any(|other| other == **item))
+        .filter(|uri| !released.iter().any(|other| other == **uri))
     {
         let message = format!(
             "The metadata announces {category}, but no definition releases all attributes of this category."
         );
         check.error(
             message,
-            format!("Release them in the federation's definition, or run: {announce}"),
+            format!("Release them in the federation's definition, or run: {announce_command}"),
         );
     }
     let unannounced = released.iter().map(String::as_str);
-    let unannounced: Vec<&str> = unannounced
-        .filter(|item| !announced.contains(item))
-        .collect();
+    let unannounced: Vec<&str> = unannounced.filter(|uri| !announced.contains(uri)).collect();
     if !unannounced.is_empty() {
         let message = format!(
             "Some services list only institutions that announce their category. Missing: {}.",
             unannounced.join(", ")
         );
-        check.advise(message, format!("Run: {announce}"));
+        check.advise(message, format!("Run: {announce_command}"));
     } else if announced.is_empty() {
         let message = "No definition releases attributes by category, so most services of a \
             federation receive none.";
@@ -494,7 +494,7 @@ fn check_endpoints(entity: &IdpEntity) -> MetadataCheck {
     }
     if !endpoints
         .iter()
-        .any(|item| item.service == "SingleSignOnService" && item.binding == REDIRECT)
+        .any(|endpoint| endpoint.service == "SingleSignOnService" && endpoint.binding == REDIRECT)
     {
         check.error(
             "There is no SSO endpoint with the binding HTTP-Redirect.",
@@ -506,11 +506,11 @@ fn check_endpoints(entity: &IdpEntity) -> MetadataCheck {
 
 fn check_tls(probe: &PageProbe) -> MetadataCheck {
     let mut check = MetadataCheck::new(14, "TLS");
-    let grade =
+    let grade_caveat =
         "the TLS grade needs an external test, such as that of SSL Labs; InCommon requires A";
     let Some(certificate) = &probe.certificate else {
         return check.inconclusive(format!(
-            "this host got no certificate from the public URL, and {grade}"
+            "this host got no certificate from the public URL, and {grade_caveat}"
         ));
     };
     match &certificate.trust_error {
@@ -522,9 +522,11 @@ fn check_tls(probe: &PageProbe) -> MetadataCheck {
                 "Give the reverse proxy a certificate from a public CA for this name, with its \
                  full chain.",
             );
-            check.with_caveat(grade)
+            check.with_caveat(grade_caveat)
         }
-        None => check.inconclusive(format!("this host trusts the certificate, but {grade}")),
+        None => check.inconclusive(format!(
+            "this host trusts the certificate, but {grade_caveat}"
+        )),
     }
 }
 

@@ -95,7 +95,9 @@ struct EntityPair<'a> {
 fn compare_keys(check: &mut MetadataCheck, name: &str, pair: EntityPair<'_>) {
     let ids = |entity: &IdpEntity| -> Vec<String> {
         let id = |text| {
-            Certificate::parse(text).map_or("that cannot be read".to_owned(), |item| key_id(&item))
+            Certificate::parse(text).map_or("that cannot be read".to_owned(), |certificate| {
+                key_id(&certificate)
+            })
         };
         entity
             .keys("signing")
@@ -152,8 +154,9 @@ fn compare_keys(check: &mut MetadataCheck, name: &str, pair: EntityPair<'_>) {
 
 fn compare_endpoints(check: &mut MetadataCheck, name: &str, pair: EntityPair<'_>) {
     let (own, copied) = (pair.own.endpoints(), pair.copy.endpoints());
-    let is_sso =
-        |item: &IdpEndpoint<'_>| item.service == "SingleSignOnService" && item.binding == REDIRECT;
+    let is_sso = |endpoint: &IdpEndpoint<'_>| {
+        endpoint.service == "SingleSignOnService" && endpoint.binding == REDIRECT
+    };
     if !copied.iter().any(is_sso) {
         check.error(
             format!("{name} has no SSO endpoint with the binding HTTP-Redirect."),

@@ -65,13 +65,13 @@ impl MetadataCheck {
     }
 
     pub(super) fn has_errors(&self) -> bool {
-        self.findings.iter().any(|item| item.is_error)
+        self.findings.iter().any(|finding| finding.is_error)
     }
 
     /// Converts the errors to doctor findings with this code. Advice is dropped.
     pub(super) fn into_outcome(self, code: &'static str) -> CheckOutcome {
-        let errors = self.findings.into_iter().filter(|item| item.is_error);
-        let findings = errors.map(|item| finding(code, item.message, item.remedy));
+        let errors = self.findings.into_iter().filter(|problem| problem.is_error);
+        let findings = errors.map(|problem| finding(code, problem.message, problem.remedy));
         CheckOutcome::from_findings(findings.collect())
             .or_untested(self.not_tested.filter(|_| self.is_inconclusive))
     }
@@ -100,15 +100,15 @@ pub(super) fn render_text(entity_id: &str, checks: &[MetadataCheck]) -> String {
             check.subject
         ));
         let mut add = |text: &str| lines.push(format!("{:14}{}", "", sanitize(text)));
-        for item in &check.findings {
+        for finding in &check.findings {
             // Advice needs no label if the result of the whole check is "advice".
-            let needs_label = (check.has_errors() || check.is_inconclusive) && !item.is_error;
+            let needs_label = (check.has_errors() || check.is_inconclusive) && !finding.is_error;
             add(&format!(
                 "{}{}",
                 if needs_label { "Advice: " } else { "" },
-                item.message
+                finding.message
             ));
-            add(&format!("  {}", item.remedy));
+            add(&format!("  {}", finding.remedy));
         }
         if let Some(caveat) = &check.not_tested {
             add(&format!("Not tested: {caveat}."));
@@ -126,7 +126,7 @@ pub(super) fn render_text(entity_id: &str, checks: &[MetadataCheck]) -> String {
 }
 
 pub(super) fn render_json(entity_id: &str, checks: &[MetadataCheck]) -> Value {
-    let finding_json = |item: &MetadataFinding| json!({ "wrong": item.is_error, "says": item.message, "remedy": item.remedy });
+    let finding_json = |finding: &MetadataFinding| json!({ "wrong": finding.is_error, "says": finding.message, "remedy": finding.remedy });
     let checks = checks.iter().map(|check| {
         json!({
             "number": check.number,

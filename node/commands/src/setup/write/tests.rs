@@ -104,10 +104,10 @@ fn node_archive_passes_preflight() {
     let config = &loaded.config;
     assert_eq!(config.cluster.seeds.len(), 3);
     assert!(config.ops.allow[0].contains("10.0.0.20".parse().unwrap()));
-    let checked = castor_preflight::check(loaded, &Clock::system(), &Rng::system()).unwrap();
-    assert!(checked.skipped_entries().is_empty());
-    assert_eq!(checked.node.as_str(), "cas2");
-    assert_eq!(checked.services.registry().snapshot().len(), 1);
+    let inputs = castor_preflight::check(loaded, &Clock::system(), &Rng::system()).unwrap();
+    assert!(inputs.skipped_entries().is_empty());
+    assert_eq!(inputs.node.as_str(), "cas2");
+    assert_eq!(inputs.services.registry().snapshot().len(), 1);
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn adding_node_keeps_existing_files() {
     let edited = std::fs::read_to_string(&users).unwrap() + "# mine\n";
     std::fs::write(&users, &edited).unwrap();
     let before = setup.files();
-    let fourth = format!("{PLAN_TEMPLATE}cas4 = \"10.0.0.4\"\n");
-    let second = setup.write(&fourth).unwrap();
+    let four_node_plan = format!("{PLAN_TEMPLATE}cas4 = \"10.0.0.4\"\n");
+    let second = setup.write(&four_node_plan).unwrap();
     assert_eq!((second.password, second.hosts.len()), (None, 5));
     let node_dir = setup.folder().join("authority/cas4");
     assert_eq!(
@@ -303,13 +303,13 @@ fn node_config_omits_default_values() {
     )
     .render()
     .unwrap();
-    let set: toml::Table = toml::from_str(&text).unwrap();
+    let generated: toml::Table = toml::from_str(&text).unwrap();
     let defaults = config::load(&ConfigSources::default()).unwrap().resolved;
     let mut count = 0;
     for default in defaults {
         let mut parts = default.key.split('.');
-        let set = toml::Value::Table(set.clone());
-        let configured = parts.try_fold(set, |value, part| value.get(part).cloned());
+        let generated = toml::Value::Table(generated.clone());
+        let configured = parts.try_fold(generated, |value, part| value.get(part).cloned());
         if let Some(configured) = configured {
             assert_ne!(Some(configured), default.value, "{}", default.key);
             count += 1;
@@ -485,11 +485,11 @@ fn new_voters_are_spread_over_zones_and_existing_ones_stay() {
                 .any(|note| note.contains("joined hosts")),
         )
     };
-    let five = plan(&["n1", "n2", "s1", "s2", "w"]);
-    assert_eq!(write(&five), ("n1 s1 w".to_owned(), false));
+    let five_node_plan = plan(&["n1", "n2", "s1", "s2", "w"]);
+    assert_eq!(write(&five_node_plan), ("n1 s1 w".to_owned(), false));
     std::fs::remove_file(setup.folder().join("authority/voters")).unwrap();
     assert_eq!(
-        write(&five),
+        write(&five_node_plan),
         ("n1 n2 s1".to_owned(), false),
         "the same choice as in release 0.2"
     );
@@ -502,7 +502,9 @@ fn new_voters_are_spread_over_zones_and_existing_ones_stay() {
         ("n1 s1 w".to_owned(), true)
     );
     assert_eq!(
-        write(&format!("voters = ['n1', 's1', 'joined']\n{five}")),
+        write(&format!(
+            "voters = ['n1', 's1', 'joined']\n{five_node_plan}"
+        )),
         ("joined n1 s1".to_owned(), true)
     );
 }

@@ -55,11 +55,11 @@ async fn uses_gzip_and_conditional_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_node_downloads_at_a_time() {
     let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
-    let mut site = TestCluster::new("test", 1);
+    let mut cluster = TestCluster::new("test", 1);
     let definitions = [definition(1, WIKI, &publisher.url("/all.xml"), json!({}))];
     let mut idps = Vec::new();
     for name in ["n1", "n2"] {
-        let node = site.start(name, folder.path()).await;
+        let node = cluster.start(name, folder.path()).await;
         node.wait_until_ready().await;
         let idp = TestResolver::new(node, Some(publisher.ca_file.path()), Some(LOOPBACK));
         idp.services.replace(snapshot(&definitions));

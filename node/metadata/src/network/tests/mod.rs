@@ -347,8 +347,8 @@ async fn keeps_last_valid_copy_of_signed_federation() {
 
 /// Returns a signed federation that is too large to store verbatim. It is padded with comments,
 /// which the signature does not cover.
-fn large_federation(consumer: &str, days: i64, signer: (&str, &str)) -> String {
-    let text = sign_metadata(federation_metadata(&[WIKI], consumer, days), signer);
+fn large_federation(acs: &str, days: i64, signer: (&str, &str)) -> String {
+    let text = sign_metadata(federation_metadata(&[WIKI], acs, days), signer);
     let (start, end) = text.rsplit_once("</").unwrap();
     let comment = format!("<!--{}-->", "x".repeat(1 << 20));
     format!("{start}{}</{end}", comment.repeat(32))
@@ -427,10 +427,10 @@ async fn definition_cannot_reach_private_network() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_node_takes_over_failed_fetch() {
     let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
-    let mut site = TestCluster::new("test", 1);
-    let first = site.start("n1", folder.path()).await;
+    let mut cluster = TestCluster::new("test", 1);
+    let first = cluster.start("n1", folder.path()).await;
     first.wait_until_ready().await;
-    let second = site.start("n2", folder.path()).await;
+    let second = cluster.start("n2", folder.path()).await;
     second.wait_until_ready().await;
     wait_until("the nodes are connected", || {
         first.has_document_peer() && second.has_document_peer()

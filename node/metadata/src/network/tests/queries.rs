@@ -175,7 +175,7 @@ async fn queries_earlier_definition_even_if_later_one_matches() {
         idp.login(SHOP, now() + minutes(11)).await.as_deref(),
         Ok(OLD_ACS)
     );
-    let _closed = publisher.state.gate.write().await;
+    let _gate = publisher.state.gate.write().await;
     assert_eq!(
         idp.login(SHOP, now() + minutes(22)).await.as_deref(),
         Ok(OLD_ACS)
@@ -350,10 +350,10 @@ async fn unknown_ids_and_idps_are_not_reported() {
         json!({}),
     )];
     let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
-    let provider = sp_metadata(WIKI, NEW_ACS, 5)
+    let idp_metadata = sp_metadata(WIKI, NEW_ACS, 5)
         .text()
         .replace("SPSSO", "IDPSSO");
-    publisher.set_mdq_response(WIKI, 200, provider);
+    publisher.set_mdq_response(WIKI, 200, idp_metadata);
     publisher.set_mdq_response(SHOP, 200, federation_metadata(&[], NEW_ACS, 5).text());
     publisher.set_mdq_response("odd", 400, "");
     for id in [WIKI, SHOP, "odd"] {

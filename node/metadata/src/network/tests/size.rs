@@ -46,8 +46,8 @@ fn unique_certificate(number: usize) -> String {
 
 fn write_entity(group: &mut XmlWriter, number: usize) {
     let id = format!("https://{number}.example.org/saml");
-    let is_service = number * SP_COUNT % ENTITY_COUNT < SP_COUNT;
-    let (role, endpoint) = if is_service {
+    let is_sp = number * SP_COUNT % ENTITY_COUNT < SP_COUNT;
+    let (role, endpoint) = if is_sp {
         ("SPSSODescriptor", "AssertionConsumerService")
     } else {
         ("IDPSSODescriptor", "SingleSignOnService")
@@ -96,7 +96,7 @@ fn write_entity(group: &mut XmlWriter, number: usize) {
 #[test]
 #[ignore = "run as a subprocess by the benchmark below"]
 fn write_a_federation() {
-    let Some(file) = std::env::var_os("FEDERATION") else {
+    let Some(folder) = std::env::var_os("FEDERATION") else {
         return;
     };
     for (days, name) in [(5, "1.xml"), (6, "2.xml")] {
@@ -105,7 +105,7 @@ fn write_a_federation() {
         let xml = CanonicalXml::write(METADATA, "EntitiesDescriptor", attributes, |group| {
             (0..ENTITY_COUNT).for_each(|number| write_entity(group, number));
         });
-        std::fs::write(Path::new(&file).join(name), sign_metadata(xml, SIGNER)).unwrap();
+        std::fs::write(Path::new(&folder).join(name), sign_metadata(xml, SIGNER)).unwrap();
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) async fn members(State(admin): State<Admin>) -> Json<MemberList> {
     let keys = admin.keys.state();
     let banned = keys.banned().map(|node| MemberStatus {
         node: node.to_string(),
-        state: if *node != *admin.handle.node() && admin.keys.is_banned(node) {
+        state: if *node != *admin.replication.node() && admin.keys.is_banned(node) {
             "banned"
         } else {
             "earlier certificates banned"
@@ -105,7 +105,7 @@ pub(super) async fn remove_member(
     let Ok(node) = NodeName::parse(&node) else {
         return error_response(StatusCode::BAD_REQUEST, "this is not the name of a node");
     };
-    let removal = match admin.handle.remove_member(node.clone()).await {
+    let removal = match admin.replication.remove_member(node.clone()).await {
         Ok(removal) => removal,
         Err(error) => return replication_error(error),
     };
@@ -142,7 +142,7 @@ pub(super) async fn finish_upgrade(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    match admin.handle.finish_upgrade().await {
+    match admin.replication.finish_upgrade().await {
         Err(error) => replication_error(error),
         Ok(outdated) if outdated.is_empty() => {
             let resource = format!("wire {}", castor_proto::version::CURRENT);
@@ -191,7 +191,7 @@ pub(super) async fn drain(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let resource = admin.handle.node().to_string();
+    let resource = admin.replication.node().to_string();
     admin.audit_action(&actor, AuditAction::NodeDrained, resource);
     let drain = admin.health.drain().clone();
     // Use a separate task, so that the drain continues if the client disconnects.
@@ -212,7 +212,7 @@ pub(super) async fn resume(
             "castor shutdown is stopping all nodes: start them again when they have exited",
         );
     }
-    let resource = admin.handle.node().to_string();
+    let resource = admin.replication.node().to_string();
     admin.audit_action(&actor, AuditAction::NodeResumed, resource);
     match admin.health.drain().resume().await {
         Ok(()) => state_response(&admin),

@@ -34,7 +34,7 @@ pub(in crate::admin) async fn list(
         Ok(found) => {
             let sessions = found.sessions.iter();
             let to_info =
-                |session| session_info(session, &admin.handle, session.entry.services.len());
+                |session| session_info(session, &admin.replication, session.entry.services.len());
             Json(SessionList {
                 sessions: sessions.map(to_info).collect(),
                 more: found.more,
@@ -57,7 +57,7 @@ pub(in crate::admin) async fn show(
     admin.audit_action(&actor, AuditAction::SessionsListed, filter.describe());
     match admin.sessions.find(&filter, SessionSelection::Any).await {
         Ok(found) => match found.sessions.first() {
-            Some(session) => Json(session_details(session, &admin.handle)).into_response(),
+            Some(session) => Json(session_details(session, &admin.replication)).into_response(),
             None => error_response(StatusCode::NOT_FOUND, "no session has this handle"),
         },
         Err(error) => error.to_response(),
@@ -109,11 +109,11 @@ fn termination_response(ended: &TerminationResult, user_exists: Option<bool>) ->
 
 fn session_info<S>(
     session: &StoredSession,
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
     services: S,
 ) -> SessionInfo<S> {
-    let (ring, format_time) = (handle.keyring(), |ms| {
-        clock::format_timestamp(handle.to_wall_time(ms))
+    let (ring, format_time) = (replication.keyring(), |ms| {
+        clock::format_timestamp(replication.to_wall_time(ms))
     });
     SessionInfo {
         handle: ticket_handle(&ring, &session.entry.key),
@@ -133,18 +133,18 @@ fn session_info<S>(
 
 fn session_details(
     session: &StoredSession,
-    handle: &ReplicationHandle,
+    replication: &ReplicationHandle,
 ) -> SessionInfo<Vec<VisitedServiceInfo>> {
     let services = session.entry.services.iter();
     let services = services.map(|(_, visited)| VisitedServiceInfo {
         url: castor_audit::mask_tickets(&visited.url),
-        last_ticket: clock::format_timestamp(handle.to_wall_time(visited.stamp)),
+        last_ticket: clock::format_timestamp(replication.to_wall_time(visited.stamp)),
     });
     let attributes = session.tgt.principal.releasable_attributes();
     let attributes = attributes.iter();
     SessionInfo {
         handler: Some(session.tgt.handler.clone()),
         attributes: Some(attributes.map(|(name, _)| name.clone()).collect()),
-        ..session_info(session, handle, services.collect())
+        ..session_info(session, replication, services.collect())
     }
 }

@@ -85,7 +85,7 @@ async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) ->
 
 /// `GET /cas/actuator/throttles`: the counters that block logins, in the format of Apereo's
 /// `ThrottledSubmission`.
-pub(in crate::admin) async fn submissions(
+pub(in crate::admin) async fn list_for_actuator(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {

@@ -22,7 +22,7 @@ const MAX_CONFLICTS: usize = 10;
 pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<String>> {
     let mut conflicts = BTreeMap::new();
     let Some(chain) = admin
-        .chain
+        .authenticators
         .as_ref()
         .filter(|chain| chain.handlers().len() > 1)
     else {
@@ -110,7 +110,7 @@ pub(super) fn unchecked_providers(config: &Config) -> Vec<String> {
 }
 
 /// Returns the OIDC clients whose `sub` is the user name.
-pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
+pub(super) fn clients_with_username_subject(services: &ServiceRegistry) -> Vec<String> {
     let (snapshot, empty_user) = (services.snapshot(), User::default());
     let by_name = snapshot
         .iter()
@@ -128,12 +128,12 @@ pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
 /// Returns the name of a proxy environment variable that is set, if logins need outbound calls and
 /// `outbound.proxy` is not set.
 pub(super) fn ignored_proxy_variable(config: &Config) -> Option<String> {
-    let calls_out = !config.authn.upstream.0.is_empty() || config.factors.duo.is_enabled();
+    let needs_outbound = !config.authn.upstream.0.is_empty() || config.factors.duo.is_enabled();
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let variable = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]
         .into_iter()
         .find(is_set);
     variable
-        .filter(|_| calls_out && config.outbound.proxy.is_none())
+        .filter(|_| needs_outbound && config.outbound.proxy.is_none())
         .map(str::to_owned)
 }

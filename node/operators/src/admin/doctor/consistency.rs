@@ -101,14 +101,14 @@ impl SharedConfig {
         let missing = empty.map(|(key, digest)| {
             let is_unset =
                 |detailed: &DetailedDigests| detailed.settings.get(&key) == digest.as_ref();
-            let (without, with): (Vec<_>, Vec<_>) =
+            let (unset_nodes, set_nodes): (Vec<_>, Vec<_>) =
                 nodes.iter().partition(|(_, detailed)| is_unset(detailed));
             let names = |nodes: Vec<(&&str, &&DetailedDigests)>| -> Vec<String> {
                 nodes.iter().map(|(node, _)| (**node).to_owned()).collect()
             };
             MissingSetting {
-                missing_on: names(without),
-                present_on: names(with),
+                missing_on: names(unset_nodes),
+                present_on: names(set_nodes),
                 key,
             }
         });
@@ -386,11 +386,11 @@ mod tests {
     fn bucket_difference_identifies_file() {
         let local = contents(&[("a.json", "1"), ("b.json", "2"), ("c.json", "3")]);
         let compare = |other: &NamedContents| {
-            let (own_digests, others) = (
+            let (local_digests, other_digests) = (
                 bucket_digests(&local, DEFINITION_BUCKETS),
                 bucket_digests(other, DEFINITION_BUCKETS),
             );
-            differing_names(&local, &own_digests, &others)
+            differing_names(&local, &local_digests, &other_digests)
         };
         assert_eq!(compare(&local), None);
         let changed = contents(&[("a.json", "1"), ("b.json", "changed"), ("c.json", "3")]);

@@ -74,17 +74,21 @@ const FREE_SPACE_SCALE_MIB: (u64, u64) = (128, 1_024);
 #[derive(Clone, Debug)]
 pub struct Doctor {
     config: LiveConfig,
-    handle: ReplicationHandle,
+    replication: ReplicationHandle,
     degraded: DegradedState,
     services: Option<Arc<ServiceFolder>>,
     peer_queries: Option<PeerQueries>,
 }
 
 impl Doctor {
-    pub fn new(live: &LiveConfig, handle: &ReplicationHandle, degraded: &DegradedState) -> Self {
+    pub fn new(
+        config: &LiveConfig,
+        replication: &ReplicationHandle,
+        degraded: &DegradedState,
+    ) -> Self {
         Self {
-            config: live.clone(),
-            handle: handle.clone(),
+            config: config.clone(),
+            replication: replication.clone(),
             degraded: degraded.clone(),
             services: None,
             peer_queries: None,
@@ -118,7 +122,7 @@ impl Doctor {
 
     /// Returns how long this node still abstains from votes on one-time codes after its start.
     async fn voting_delay_secs(&self) -> u64 {
-        let status = self.handle.status().await;
+        let status = self.replication.status().await;
         let delay = status.ok().and_then(|status| status.voting_delay_ms);
         delay.unwrap_or_default().div_ceil(1000)
     }
@@ -187,7 +191,7 @@ impl Doctor {
     async fn wait_for_key_rings(&self) {
         let start = monotonic();
         let have_converged = || {
-            let notes = self.handle.notes().into_values();
+            let notes = self.replication.notes().into_values();
             let keys = notes.filter_map(|notes| Some(LinkReport::from_notes(&notes)?.keys));
             let keys: BTreeSet<String> = keys.filter(|keys| !keys.is_empty()).collect();
             keys.len() < 2
@@ -199,7 +203,7 @@ impl Doctor {
 
     /// Returns the details that each node has published.
     pub(super) fn node_infos(&self) -> BTreeMap<NodeName, NodeInfo> {
-        let notes = self.handle.notes().into_iter();
+        let notes = self.replication.notes().into_iter();
         notes
             .filter_map(|(node, notes)| {
                 let (_, text) = notes_in_namespace(&notes, GOSSIP_NAMESPACE).next()?;
@@ -212,7 +216,7 @@ impl Doctor {
     /// file.
     pub(super) fn notices(&self) -> Vec<String> {
         let infos = self.node_infos();
-        let local_node = self.handle.node();
+        let local_node = self.replication.node();
         let mut lines = Vec::new();
         for (node, info) in &infos {
             let local = infos.get(local_node).filter(|_| node != local_node);
@@ -243,7 +247,7 @@ impl Doctor {
     pub fn publish(&self) {
         let text = serde_json::to_string(&self.node_info(&self.read_shared_config()));
         let notes = GossipNotes::from([("now".to_owned(), text.unwrap_or_default())]);
-        if let Err(error) = self.handle.board().publish(GOSSIP_NAMESPACE, &notes) {
+        if let Err(error) = self.replication.board().publish(GOSSIP_NAMESPACE, &notes) {
             tracing::error!(%error, "cannot publish this node's details to its peers");
         }
     }
@@ -281,7 +285,7 @@ impl Doctor {
             revision: revision().chars().take(20).collect(),
             build: Some(build_kind().to_owned()),
             expires: earliest_expiry(&config.cluster.certificate),
-            small_buffer: self.handle.advice().is_some(),
+            small_buffer: self.replication.receive_buffer_advice().is_some(),
             open_file_limit: limit,
             max_connections: config.http.max_connections as u64,
             free_space_mib: free_space_mib(&log_folder(&config)),
@@ -297,7 +301,7 @@ impl Doctor {
 
     /// Returns a token for each key of the ring, starting with the current key.
     fn probe_tokens(&self, expires: TicketTime) -> Vec<String> {
-        let ring = self.handle.keyring();
+        let ring = self.replication.keyring();
         let tokens = ring.iter().map(|key| {
             let secret = key.subkey(KeyPurpose::SessionHandle);
             let secret = blake3::derive_key("castor 2026 doctor v1", secret);
@@ -314,7 +318,7 @@ impl Doctor {
             .split('-')
             .next()
             .and_then(|expires| expires.parse().ok());
-        let now = self.handle.now();
+        let now = self.replication.now();
         let presented = blake3::hash(token.as_bytes());
         expires.is_some_and(|expires: TicketTime| {
             // Digests are compared in constant time.
@@ -335,24 +339,26 @@ impl Doctor {
         let shared = self.read_shared_config();
         let local_info = self.node_info(&shared);
         let report = |(node, notes): (NodeName, GossipNotes)| {
-            let reach = LinkReport::from_notes(&notes).unwrap_or_default();
+            let link_report = LinkReport::from_notes(&notes).unwrap_or_default();
             let info = notes_in_namespace(&notes, GOSSIP_NAMESPACE).next();
             let report = NodeReport {
-                keys: reach.keys,
-                links: reach.links,
+                keys: link_report.keys,
+                links: link_report.links,
                 info: info.and_then(|(_, text)| serde_json::from_str(text).ok()),
             };
             (node.to_string(), report)
         };
         let mut nodes: BTreeMap<String, NodeReport> =
-            self.handle.notes().into_iter().map(report).collect();
-        let local_report = nodes.entry(self.handle.node().to_string()).or_default();
+            self.replication.notes().into_iter().map(report).collect();
+        let local_report = nodes
+            .entry(self.replication.node().to_string())
+            .or_default();
         local_report.info = Some(local_info.clone());
         let config = self.config.load();
         ClusterDiagnostics {
             differences: shared.compare(&local_info, &nodes, &responses),
             missing_settings: shared.find_missing_settings(
-                self.handle.node().as_str(),
+                self.replication.node().as_str(),
                 VERSION,
                 &responses,
             ),
@@ -360,7 +366,7 @@ impl Doctor {
                 let responses = responses.into_iter();
                 let peers = responses.map(|(node, digests)| (node, digests.overridden));
                 group_overrides(peers.chain([(
-                    self.handle.node().to_string(),
+                    self.replication.node().to_string(),
                     self.overridden_definitions(),
                 )]))
             },
@@ -378,7 +384,7 @@ impl Doctor {
             },
             log_folder: log_folder(&config),
             token: self
-                .probe_tokens(self.handle.now() + PROBE_TOKEN_LIFETIME_MS)
+                .probe_tokens(self.replication.now() + PROBE_TOKEN_LIFETIME_MS)
                 .into_iter()
                 .next()
                 .unwrap_or_default(),
@@ -520,7 +526,7 @@ pub(crate) async fn cluster_diagnostics(
         .iter()
         .map(|(node, digests)| (node.clone(), digests.voting_delay_secs));
     let local = (
-        doctor.handle.node().to_string(),
+        doctor.replication.node().to_string(),
         doctor.voting_delay_secs().await,
     );
     let voting_delays = voting_delays
@@ -541,7 +547,7 @@ pub(crate) async fn cluster_diagnostics(
         in_federation: is_in_federation(&admin.config),
         without_duo: duo::services_missing_duo(&admin.config, &admin.services),
         unchecked_directories: accounts::unchecked_directories(&admin.config.load()),
-        clients_with_names: accounts::clients_with_names(&admin.services),
+        clients_with_names: accounts::clients_with_username_subject(&admin.services),
         ignored_proxy_variable: accounts::ignored_proxy_variable(&admin.config.load()),
         unchecked_providers: accounts::unchecked_providers(&admin.config.load()),
         duo_failure,
@@ -597,7 +603,7 @@ async fn handle_probe(
     let forwarded = headers.get_all("x-forwarded-for").iter().next_back();
     let forwarded = forwarded.and_then(|line| line.to_str().ok()?.rsplit(',').next());
     Json(ProbeResponse {
-        node: doctor.handle.node().to_string(),
+        node: doctor.replication.node().to_string(),
         peer: peer.ip(),
         tls: peer.tls,
         trusted: peer.ip().is_none_or(is_trusted),
@@ -607,7 +613,7 @@ async fn handle_probe(
         request_id: client.request_id,
         proxy_choice: match &http.primary_listen {
             _ if on_primary_port.is_some() => Some(PrimaryRouting::PrimaryPort),
-            _ if health.is_primary_checked() => Some(PrimaryRouting::HealthCheck),
+            _ if health.was_primary_probed_recently() => Some(PrimaryRouting::HealthCheck),
             Some(_) => health.is_primary().then_some(PrimaryRouting::PortUnused),
             None => Some(PrimaryRouting::Unaware),
         },

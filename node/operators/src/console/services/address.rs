@@ -22,7 +22,7 @@ pub(super) fn to_service_pattern(input: &str) -> Option<String> {
     let normalized = url.normalized().unwrap_or(address);
     // Other schemes need a pattern.
     let url = Url::parse_web(&normalized)?;
-    let address = url.root() + url.path().trim_end_matches('/');
+    let address = url.raw_origin() + url.path().trim_end_matches('/');
     let mut pattern = "^".to_owned();
     for c in address.chars() {
         if METACHARACTERS.contains(c) {

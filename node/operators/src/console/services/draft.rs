@@ -87,7 +87,7 @@ pub(super) fn parse_document(version: &DocumentVersion) -> Json {
 impl SignedInRequest {
     /// Returns the time against which the expiry of metadata is checked.
     pub(super) fn current_time(&self) -> Timestamp {
-        clock::timestamp(self.site.sso.replica.date_now())
+        clock::timestamp(self.site.sso.replica.wall_now())
     }
 
     /// Returns the versions of a stored definition, oldest first.
@@ -118,7 +118,7 @@ impl SignedInRequest {
 impl ServiceDraft {
     /// Starts a new definition.
     pub(super) async fn new(request: &SignedInRequest) -> Self {
-        let key = request.site.sso.replica.date_now().to_string();
+        let key = request.site.sso.replica.wall_now().to_string();
         let template = DraftTemplate::from_form(&request.query);
         let base = initial_document(request, &key, &template).await;
         Self {
@@ -147,25 +147,25 @@ impl ServiceDraft {
     /// Rebuilds the draft from a submitted form.
     pub(super) async fn from_submission(request: &SignedInRequest) -> Option<Self> {
         let param = |name| request.form.single(name).ok().flatten().unwrap_or_default();
-        let (key, seen, template) = (
+        let (key, base_version, template) = (
             param("id"),
             param("seen"),
             DraftTemplate::from_form(&request.form),
         );
         // The id becomes part of a URL, so check that it is a number.
         key.parse::<u64>().ok()?;
-        let base = if seen == NO_VERSION {
+        let base = if base_version == NO_VERSION {
             initial_document(request, key, &template).await
         } else {
             let versions = request.definition_versions(key);
-            let is_base = |version: &&DocumentVersion| version.stamp().to_string() == seen;
+            let is_base = |version: &&DocumentVersion| version.stamp().to_string() == base_version;
             parse_document(versions.iter().find(is_base).or(versions.last())?)
         };
         let text = request.form.single("text").ok().flatten();
         Some(Self {
             fields: ServiceFields::from_document(&base).with_form(&request.form),
             key: key.to_owned(),
-            base_version: seen.to_owned(),
+            base_version: base_version.to_owned(),
             template,
             base,
             text: text.map(|text| text.replace("\r\n", "\n")),
@@ -242,13 +242,13 @@ impl ServiceDraft {
         if self.text.is_some() {
             document = json::parse(&text).map_or(Json::Null, |node| to_json_with_secrets(&node));
         }
-        let form_error = |finding: &DefinitionDiagnostic| match self.text {
-            Some(_) => FormError::for_raw_json(finding.to_string()),
+        let form_error = |diagnostic: &DefinitionDiagnostic| match self.text {
+            Some(_) => FormError::for_raw_json(diagnostic.to_string()),
             // For an SP, `serviceId` comes from the metadata.
-            None if self.fields.saml.is_some() && finding.key == "serviceId" => {
-                FormError::for_json_key(uploaded::METADATA_KEY, &finding.message)
+            None if self.fields.saml.is_some() && diagnostic.key == "serviceId" => {
+                FormError::for_json_key(uploaded::METADATA_KEY, &diagnostic.message)
             }
-            None => FormError::for_json_key(&finding.key, &finding.message),
+            None => FormError::for_json_key(&diagnostic.key, &diagnostic.message),
         };
         for error in &result.report.errors {
             let form_error = form_error(error);

@@ -38,8 +38,8 @@ pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Re
         return render_editor(&request, draft, EditorState::default()).await;
     }
     let snapshot = request.site.sso.services.snapshot();
-    let number = id.parse::<i64>().ok();
-    if let Some(file) = number.and_then(|id| snapshot.source_file(id)) {
+    let numeric_id = id.parse::<i64>().ok();
+    if let Some(file) = numeric_id.and_then(|id| snapshot.source_file(id)) {
         return show_file_definition(&request, &id, file).await;
     }
     match request.definition_versions(&id).last() {
@@ -164,10 +164,10 @@ async fn render_editor(
     .await;
     let is_new = draft.base_version == "none";
     let latest = request.definition_versions(&draft.key).pop();
-    let may_see = request.role.is_admin() && state.file.is_none();
+    let may_see_secrets = request.role.is_admin() && state.file.is_none();
     let text = match &draft.text {
         Some(text) => text.clone(),
-        None if may_see => format!("{:#}", validated.document),
+        None if may_see_secrets => format!("{:#}", validated.document),
         None => format!("{:#}", trial::without_secrets(&validated.document)),
     };
     let (mistakes, warnings) = if state.is_submitted || !is_new {
@@ -203,7 +203,7 @@ async fn render_editor(
             is_new,
             is_closed => !is_new && ServiceFields::from_document(&draft.base).is_disabled(),
             server => server_url(request),
-            may_edit => may_see && request.site.admin.cluster_documents().is_some(),
+            may_edit => may_see_secrets && request.site.admin.cluster_documents().is_some(),
             file => state.file,
             changed => latest.map(|latest| context! { by => latest.author(), when => latest.stamp().ms.as_millis() }),
         },
@@ -354,8 +354,8 @@ async fn show_save_error(
     state.status = StatusCode::CONFLICT;
     let before = draft.base.clone();
     draft.rebase(latest.as_ref());
-    let ours = draft.validate(request.current_time()).document;
-    state.conflict = Some(conflict_context(&before, latest.as_ref(), &ours));
+    let draft_document = draft.validate(request.current_time()).document;
+    state.conflict = Some(conflict_context(&before, latest.as_ref(), &draft_document));
     render_editor(request, draft, state).await
 }
 

@@ -371,8 +371,8 @@ impl ServiceFields {
             put("logoutUrl", optional(&self.logout));
         }
         // For an SP, `serviceId` comes from the metadata.
-        let is_address = self.saml.is_none();
-        if is_address
+        let has_address_field = self.saml.is_none();
+        if has_address_field
             && (!eq_ignoring_whitespace(&self.address, &before.address) || self.address.is_empty())
         {
             match self.service_id(document.contains_key("matchingStrategy")) {
@@ -425,11 +425,11 @@ impl ServiceFields {
                 values,
             )
         };
-        let is_same = match self.access.as_str() {
+        let is_unchanged = match self.access.as_str() {
             "some" => rules(self) == rules(before),
             access => access == before.access,
         };
-        if self.enabled == before.enabled && self.sso == before.sso && is_same {
+        if self.enabled == before.enabled && self.sso == before.sso && is_unchanged {
             return;
         }
         let class = "DefaultRegisteredServiceAccessStrategy";
@@ -443,7 +443,7 @@ impl ServiceFields {
             strategy.insert("ssoEnabled".to_owned(), json!(self.sso == "yes"));
         }
         match self.access.as_str() {
-            _ if is_same => {}
+            _ if is_unchanged => {}
             "all" => {
                 strategy.shift_remove("requiredAttributes");
                 strategy.shift_remove("rejectedAttributes");
@@ -465,19 +465,19 @@ impl ServiceFields {
 
     fn apply_release(&self, before: &Self, document: &mut JsonObject, errors: &mut Vec<FormError>) {
         if self.release == "chosen" && self.attributes.is_empty() {
-            let text = self.oidc.as_ref().map_or("release", |_| "no_claims");
-            errors.push(FormError::new("release", text));
+            let message_key = self.oidc.as_ref().map_or("release", |_| "no_claims");
+            errors.push(FormError::new("release", message_key));
         }
-        let is_official = |fields: &Self| {
+        let uses_uri_names = |fields: &Self| {
             let saml = fields.saml.as_ref();
             saml.is_some_and(|saml| saml.names == "official")
         };
-        let is_same = self.release == before.release
+        let is_unchanged = self.release == before.release
             && (self.release != "chosen"
                 || (self.attributes == before.attributes
-                    && is_official(self) == is_official(before)));
+                    && uses_uri_names(self) == uses_uri_names(before)));
         let class = match self.release.as_str() {
-            _ if is_same => return,
+            _ if is_unchanged => return,
             "chosen" if self.oidc.is_some() => {
                 let policy = connect::release_policy(&self.attributes);
                 document.insert("attributeReleasePolicy".to_owned(), policy);
@@ -485,7 +485,7 @@ impl ServiceFields {
             }
             "none" => "DenyAllAttributeReleasePolicy",
             "all" => "ReturnAllAttributeReleasePolicy",
-            "chosen" if is_official(self) => "ReturnMappedAttributeReleasePolicy",
+            "chosen" if uses_uri_names(self) => "ReturnMappedAttributeReleasePolicy",
             "chosen" => "ReturnAllowedAttributeReleasePolicy",
             _ => return,
         };
@@ -502,7 +502,7 @@ impl ServiceFields {
         }
         policy.insert("@class".to_owned(), json!(format!("{JAVA_PACKAGE}{class}")));
         if self.release == "chosen" {
-            let names = if is_official(self) {
+            let names = if uses_uri_names(self) {
                 build_uri_name_mapping(&self.attributes)
             } else {
                 json!(["java.util.ArrayList", self.attributes])

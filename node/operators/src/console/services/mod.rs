@@ -125,7 +125,7 @@ async fn list(request: SignedInRequest) -> Response {
         .map(|service| service_row(&snapshot, service))
         .collect();
     let trial = TrialForm::from_form(&request.query);
-    let protocol = trial.protocol(&snapshot);
+    let protocol = trial.guess_protocol(&snapshot);
     let trial = trial.run(&request, Arc::clone(&snapshot), protocol);
     let trial = trial.await;
     request.render(
@@ -196,8 +196,8 @@ fn deleted_rows(request: &SignedInRequest) -> Vec<Value> {
         .collect();
     deletions.sort_by_key(|version| std::cmp::Reverse(version.stamp()));
     let rows = deletions.into_iter().take(MAX_DELETED_ROWS).map(|version| {
-        let mut earlier = versions.history(version.id()).iter().rev();
-        let last = earlier.find(|version| version.content().is_some());
+        let mut history = versions.history(version.id()).iter().rev();
+        let last = history.find(|version| version.content().is_some());
         let name = last.map(|last| {
             draft::parse_document(last)["name"]
                 .as_str()

@@ -136,10 +136,10 @@ pub(super) fn page_context(
         });
     let configured = client.as_ref().zip(provider.addresses.as_ref());
     // The preset is recognized by its redirect URI.
-    let settings = configured.and_then(|(client, addresses)| {
+    let settings = configured.and_then(|(client, endpoints)| {
         let mut presets = CLIENT_PRESETS.iter();
         let preset = presets.find(|preset| preset.matches_uris(&client.redirect_uris))?;
-        let text = preset.render_settings(client, addresses)?;
+        let text = preset.render_settings(client, endpoints)?;
         Some(context! { title => preset.title, place => preset.settings_location, text })
     });
     let scopes = client.as_ref().map(|client| {
@@ -154,7 +154,7 @@ pub(super) fn page_context(
             context! { name => preset.name, title => preset.title }
         }).collect::<Vec<_>>(),
         signs => provider.signs,
-        provider => provider.addresses.map(|addresses| Value::from(Serde(json!(addresses)))),
+        provider => provider.addresses.map(|endpoints| Value::from(Serde(json!(endpoints)))),
         client => client.map(|client| Value::from(Serde(json!(client)))),
         scopes,
         settings,

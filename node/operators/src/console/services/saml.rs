@@ -39,12 +39,12 @@ impl SamlFields {
     /// Returns `None` if the definition is for another protocol.
     pub(super) fn from_document(document: &Json) -> Option<Self> {
         let format = json_text(&document["requiredNameIdFormat"]);
-        let short = format.rsplit(':').next().unwrap_or_default();
+        let short_format = format.rsplit(':').next().unwrap_or_default();
         let name_id = match format.as_str() {
             "" => "asked",
             _ => NAME_ID_FORMATS
                 .into_iter()
-                .find(|known_format| *known_format == short)
+                .find(|known_format| *known_format == short_format)
                 .unwrap_or(OTHER),
         };
         let provider = &document["usernameAttributeProvider"];
@@ -60,13 +60,13 @@ impl SamlFields {
             (true, false) => "response",
             (true, true) => OTHER,
         };
-        let is_official = read_uri_name_mapping(&document["attributeReleasePolicy"]).is_some();
+        let uses_uri_names = read_uri_name_mapping(&document["attributeReleasePolicy"]).is_some();
         (document["@class"] == uploaded::SAML_SERVICE_CLASS).then(|| Self {
             metadata: String::new(),
             name_id: name_id.to_owned(),
             user: user.to_owned(),
             user_attribute: json_text(&provider["usernameAttribute"]),
-            names: if is_official { "official" } else { "usual" }.to_owned(),
+            names: if uses_uri_names { "official" } else { "usual" }.to_owned(),
             signs: signs.to_owned(),
             encrypts: yes_no(json_flag(&document["encryptAssertions"], false)),
         })
@@ -129,10 +129,10 @@ impl SamlFields {
         if uses_attribute && self.user_attribute.is_empty() {
             errors.push(FormError::new("user", "user"));
         }
-        let is_same = self.user == before.user
+        let is_unchanged = self.user == before.user
             && (!uses_attribute || self.user_attribute == before.user_attribute);
         match self.user.as_str() {
-            _ if is_same => {}
+            _ if is_unchanged => {}
             "name" => put("usernameAttributeProvider", Json::Null),
             "attribute" => {
                 let provider = uploaded::username_provider(&self.user_attribute);
@@ -178,11 +178,11 @@ impl ServiceFields {
         let Some(saml) = &mut self.saml else {
             return;
         };
-        let (requested, is_official) = uploaded::requested_attributes(provider);
+        let (requested, uses_uri_names) = uploaded::requested_attributes(provider);
         if self.release == "none" && !requested.is_empty() {
             "chosen".clone_into(&mut self.release);
             self.attributes = requested;
-            if is_official {
+            if uses_uri_names {
                 "official".clone_into(&mut saml.names);
             }
         }

@@ -32,7 +32,7 @@ pub(super) struct TrialForm {
     url: String,
     user: String,
     /// The user's IP address.
-    address: String,
+    client_address: String,
 }
 
 impl TrialForm {
@@ -42,7 +42,7 @@ impl TrialForm {
         Self {
             url: text("url").to_owned(),
             user: text("person").to_owned(),
-            address: text("from").to_owned(),
+            client_address: text("from").to_owned(),
         }
     }
 
@@ -57,7 +57,7 @@ impl TrialForm {
     }
 
     /// Guesses whether the input is the entity id of a SAML SP or a CAS service URL.
-    pub(super) fn protocol(&self, snapshot: &RegistrySnapshot) -> ServiceProtocol {
+    pub(super) fn guess_protocol(&self, snapshot: &RegistrySnapshot) -> ServiceProtocol {
         let is_entity_id = snapshot
             .service_provider(&self.url, &[])
             .is_ok_and(|service| {
@@ -81,7 +81,7 @@ impl TrialForm {
         context! {
             url => self.url.as_str(),
             person => self.user.as_str(),
-            from => self.address.as_str(),
+            from => self.client_address.as_str(),
             result,
         }
     }
@@ -97,10 +97,10 @@ impl TrialForm {
         if url.is_empty() {
             return self.empty_context();
         }
-        if !self.address.is_empty() && self.address.parse::<IpAddr>().is_err() {
+        if !self.client_address.is_empty() && self.client_address.parse::<IpAddr>().is_err() {
             return self.context_with(context! { why => "address" });
         }
-        let now = request.site.sso.replica.date_now();
+        let now = request.site.sso.replica.wall_now();
         let names = claim_mapping(&request.site.sso.config.load().oidc);
         if protocol == ServiceProtocol::Saml {
             return self.run_for_sp(request, snapshot, now).await;
@@ -125,10 +125,10 @@ impl TrialForm {
         let user = self.resolve_user(request, &address).await;
         // The URL is matched against every definition.
         let job = tokio::task::spawn_blocking(move || {
-            let (matchable, plain) = (parsed.matchable(), parsed.normalized());
+            let (matchable, normalized_url) = (parsed.matchable(), parsed.normalized());
             let target = DryRunUrl {
                 url: &matchable,
-                normalized: plain.as_deref(),
+                normalized: normalized_url.as_deref(),
             };
             dry_run::for_url(&snapshot, target, &names, user, now)
         });
@@ -191,7 +191,7 @@ impl TrialForm {
         Some(DryRunUser {
             name: name.clone(),
             account: lookup.map(|(account, handler)| (account.into(), handler)),
-            address: self.address.parse().ok(),
+            address: self.client_address.parse().ok(),
             factors: config.factors.clone(),
         })
     }
@@ -212,16 +212,16 @@ fn result_context(result: &DryRunResult) -> Value {
         .map(|other| service_summary(other))
         .collect();
     let closed = dry_run::inactive_reason(service);
-    let person = result.user.as_ref().map(|person| {
-        let (why, says) = person.denial.as_ref().map(refusal_message).unwrap_or_default();
-        let released = person.released.as_ref().filter(|_| why.is_empty());
+    let user = result.user.as_ref().map(|user| {
+        let (why, says) = user.denial.as_ref().map(denial_message).unwrap_or_default();
+        let released = user.released.as_ref().filter(|_| why.is_empty());
         context! {
-            name => person.name.as_str(),
+            name => user.name.as_str(),
             why,
             says,
-            demand => person.mfa.as_ref().map(mfa_context),
+            demand => user.mfa.as_ref().map(mfa_context),
             user => released.map(|released| released.user.as_str()),
-            name_id => person.name_id.as_ref().filter(|_| released.is_some()).map(|name| {
+            name_id => user.name_id.as_ref().filter(|_| released.is_some()).map(|name| {
                 let format = name.short_format();
                 context! { format, value => name.value.as_deref(), stored => name.stored.as_deref() }
             }),
@@ -239,10 +239,10 @@ fn result_context(result: &DryRunResult) -> Value {
     context! {
         found => service_summary(service),
         others,
-        closed => closed.as_ref().map(|why| refusal_message(why).0),
+        closed => closed.as_ref().map(|why| denial_message(why).0),
         takes_password => service.allows_login_method(None),
         releases => dry_run::describe_release(&service.release),
-        person,
+        person => user,
     }
 }
 
@@ -278,8 +278,8 @@ fn mfa_context(requirement: &MfaRequirement) -> Value {
 }
 
 /// Returns the suffix of the message key `refused_…`, and the argument of the message.
-fn refusal_message(refusal: &DryRunDenial) -> (&'static str, String) {
-    match refusal {
+fn denial_message(denial: &DryRunDenial) -> (&'static str, String) {
+    match denial {
         DryRunDenial::InvalidDefinition => ("broken", String::new()),
         DryRunDenial::Disabled => ("disabled", String::new()),
         DryRunDenial::Closed => ("closed", String::new()),

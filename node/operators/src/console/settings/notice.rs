@@ -154,23 +154,23 @@ fn utc_offsets() -> Vec<String> {
         .chain(FRACTIONAL_OFFSETS)
         .collect();
     offsets.sort_unstable();
-    let text = |minutes: i32| {
+    let format_offset = |minutes: i32| {
         let sign = if minutes < 0 { '-' } else { '+' };
         let minutes = minutes.abs();
         format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     };
-    offsets.into_iter().map(text).collect()
+    offsets.into_iter().map(format_offset).collect()
 }
 
 /// Formats a timestamp for a `datetime-local` input.
-fn format_local_time(timestamp: &str, zone: &str) -> String {
+fn format_local_time(timestamp: &str, utc_offset: &str) -> String {
     let Ok(instant) = timestamp.parse::<Timestamp>() else {
         return String::new();
     };
     let seconds = || {
-        let (hours, minutes) = zone.get(1..)?.split_once(':')?;
+        let (hours, minutes) = utc_offset.get(1..)?.split_once(':')?;
         let seconds = hours.parse::<i32>().ok()? * 3_600 + minutes.parse::<i32>().ok()? * 60;
-        let seconds = if zone.starts_with('-') {
+        let seconds = if utc_offset.starts_with('-') {
             -seconds
         } else {
             seconds

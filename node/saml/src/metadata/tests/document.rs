@@ -43,11 +43,11 @@ fn federation() -> String {
 
 fn federation_with(entities: impl FnOnce(&mut XmlWriter)) -> String {
     let attributes = [("ID", "_1"), ("validUntil", "2030-01-08T00:00:00Z")];
-    let draft = CanonicalXml::write(METADATA, "EntitiesDescriptor", attributes, |root| {
+    let unsigned = CanonicalXml::write(METADATA, "EntitiesDescriptor", attributes, |root| {
         root.element(METADATA, "Extensions", [], |_| ());
         entities(root);
     });
-    let text = sign(draft, &idp_credential()).unwrap().into_text();
+    let text = sign(unsigned, &idp_credential()).unwrap().into_text();
     assert!(text.len() > 2 * CHUNK_BYTES);
     text
 }
@@ -175,7 +175,7 @@ fn signed_sp_with_certificate() -> String {
         ("ID", "_1"),
         ("entityID", "https://library.example.edu/saml"),
     ];
-    let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
+    let unsigned = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
         let protocol = "urn:oasis:names:tc:SAML:2.0:protocol";
         let protocol = [("protocolSupportEnumeration", protocol)];
         entity.element(METADATA, "SPSSODescriptor", protocol, |role| {
@@ -197,7 +197,7 @@ fn signed_sp_with_certificate() -> String {
             role.leaf(METADATA, "AssertionConsumerService", consumer, "");
         });
     });
-    sign(draft, &idp_credential()).unwrap().into_text()
+    sign(unsigned, &idp_credential()).unwrap().into_text()
 }
 
 #[test]
@@ -307,9 +307,9 @@ fn entities_inherit_group_attributes_across_chunks() {
              <AttributeValue>{value}</AttributeValue></Attribute></EntityAttributes></Extensions>"
         )
     };
-    let many: String = (0..500).map(|n| minimal_sp(&n.to_string(), "")).collect();
+    let members: String = (0..500).map(|n| minimal_sp(&n.to_string(), "")).collect();
     let own = minimal_sp("own", "").replacen('>', &format!(">{}", category("own")), 1);
-    let inner = group("", &[category("inner"), many, own].concat());
+    let inner = group("", &[category("inner"), members, own].concat());
     let sibling = group("", &minimal_sp("sibling", ""));
     let text = group(
         "",
@@ -392,11 +392,17 @@ fn invalid_entity_is_reported_and_does_not_affect_others() {
         ),
     ];
     let nameless = minimal_sp("x", "").replace("entityID", "id");
-    let group_of_one = group("validUntil='tomorrow'", &minimal_sp("d", ""));
+    let invalid_group = group("validUntil='tomorrow'", &minimal_sp("d", ""));
     let broken_texts: String = broken.iter().map(|(_, text, _)| &**text).collect();
     let text = group(
         "",
-        &[broken_texts, nameless, group_of_one, minimal_sp("good", "")].concat(),
+        &[
+            broken_texts,
+            nameless,
+            invalid_group,
+            minimal_sp("good", ""),
+        ]
+        .concat(),
     );
     let parsed = parse_all(&text).unwrap().entities;
     for (id, _, error) in broken {
@@ -499,15 +505,15 @@ fn rejects_rollback() {
         });
         group(&until, &(issued + &minimal_sp("sp", "")))
     };
-    let parse_after = |last: &MetadataVersion, text: &str| {
+    let parse_after = |previous: &MetadataVersion, text: &str| {
         let trust = TrustPolicy {
-            previous: Some(last),
+            previous: Some(previous),
             ..trust_unsigned()
         };
         parse_metadata(text.as_bytes(), &trust, |_| true).map(|_| ())
     };
-    let last = parse_all(&document(Some(5), Some(5))).unwrap().version;
-    assert_eq!(last.digest.len(), 64);
+    let previous = parse_all(&document(Some(5), Some(5))).unwrap().version;
+    assert_eq!(previous.digest.len(), 64);
     for (issued, until, accepted) in [
         (Some(5), Some(5), true),
         (Some(6), Some(4), true),
@@ -516,7 +522,7 @@ fn rejects_rollback() {
         (None, Some(6), false),
         (Some(5), None, false),
     ] {
-        let result = parse_after(&last, &document(issued, until));
+        let result = parse_after(&previous, &document(issued, until));
         let expected = if accepted {
             Ok(())
         } else {

@@ -19,7 +19,7 @@ fn memory_mib(name: &str) -> i64 {
     number.parse::<i64>().unwrap() / 1024
 }
 
-fn write_service(writer: &mut XmlWriter, id: &str) {
+fn write_sp(writer: &mut XmlWriter, id: &str) {
     writer.element(METADATA, "EntityDescriptor", [("entityID", id)], |entity| {
         let protocol = [("protocolSupportEnumeration", PROTOCOL.uri)];
         entity.element(METADATA, "SPSSODescriptor", protocol, |role| {
@@ -41,10 +41,10 @@ fn write_service(writer: &mut XmlWriter, id: &str) {
     reason = "the benchmark measures real time"
 )]
 fn federation_parses_in_bounded_memory() {
-    let draft = CanonicalXml::write(METADATA, "EntitiesDescriptor", [("ID", "_1")], |root| {
-        (0..5_000).for_each(|n| write_service(root, &format!("https://sp{n}.example.org")));
+    let unsigned = CanonicalXml::write(METADATA, "EntitiesDescriptor", [("ID", "_1")], |root| {
+        (0..5_000).for_each(|n| write_sp(root, &format!("https://sp{n}.example.org")));
     });
-    let text = sign(draft, &idp_credential()).unwrap().into_text();
+    let text = sign(unsigned, &idp_credential()).unwrap().into_text();
     let trust = TrustPolicy {
         certificates: Some(&[idp_credential().certificate().clone()]),
         ..trust_unsigned()

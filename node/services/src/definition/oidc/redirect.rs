@@ -127,7 +127,7 @@ fn literal_domain(pattern: &str) -> Option<String> {
     if rest.contains("(?!") || rest.contains("(?<!") {
         return None;
     }
-    let (mut found, mut literal_run, mut is_first) = (None, String::new(), true);
+    let (mut last_domain, mut literal_run, mut is_first) = (None, String::new(), true);
     let mut chars = rest.chars().peekable();
     loop {
         let c = chars.next();
@@ -143,16 +143,16 @@ fn literal_domain(pattern: &str) -> Option<String> {
                 // A run without a dot is only part of a label, unless it starts the host.
                 let domain = literal_run.trim_matches('.');
                 if !domain.is_empty() && (domain.contains('.') || is_first) {
-                    found = Some(domain.to_ascii_lowercase());
+                    last_domain = Some(domain.to_ascii_lowercase());
                 }
                 literal_run.clear();
                 is_first = false;
                 match other {
                     Some('\\') => drop(chars.next()),
-                    None | Some('/' | ':' | '$') => return found,
+                    None | Some('/' | ':' | '$') => return last_domain,
                     Some('[') => while chars.next_if(|c| *c != ']').is_some() {},
                     // This group starts the port or the path, so the host has ended.
-                    Some('(') if matches!(chars.peek(), Some('/' | ':')) => return found,
+                    Some('(') if matches!(chars.peek(), Some('/' | ':')) => return last_domain,
                     Some(_) => {}
                 }
             }

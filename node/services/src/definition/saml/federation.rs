@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::RegisteredService;
 use super::super::reader::FieldReader;
 use super::super::release::read_names;
-use crate::attribute_names::{attribute_urn, is_same_attribute, short_name};
+use crate::attribute_names::{attribute_urn, is_same_attribute, to_friendly_name};
 use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 use crate::release::{
     AttributeSelection, ENTITY_CATEGORY, EntityCategory, FederationPolicy, SpCondition,
@@ -98,11 +98,11 @@ pub(in super::super) fn read_policy(
                             list the allowed ones";
                 policy.warn_at("allowedAttributes", message);
             }
-            let choice = AttributeSelection::Requested {
+            let selection = AttributeSelection::Requested {
                 by_friendly_name,
                 allowed,
             };
-            (choice, None)
+            (selection, None)
         }
         _ => return None,
     })
@@ -123,7 +123,11 @@ fn read_castor_policy(policy: &mut FieldReader<'_, '_>) -> FederationPolicy {
             );
             policy.error_at("categories", &message);
         }
-        categories.retain(|item| parsed.iter().any(|(_, matched)| matched.contains(item)));
+        categories.retain(|candidate| {
+            parsed
+                .iter()
+                .any(|(_, matched)| matched.contains(candidate))
+        });
     }
     let federation = FederationPolicy {
         categories,
@@ -138,8 +142,8 @@ fn read_castor_policy(policy: &mut FieldReader<'_, '_>) -> FederationPolicy {
     // A misspelled name would withhold nothing.
     for name in &federation.withheld {
         let mut listed = federation.always.iter().chain(&federation.requestable);
-        if attribute_urn(short_name(name)).is_none()
-            && !listed.any(|item| is_same_attribute(item, name))
+        if attribute_urn(to_friendly_name(name)).is_none()
+            && !listed.any(|candidate| is_same_attribute(candidate, name))
         {
             let message = format!(
                 "this policy knows no attribute `{name}`: use the name of the federation, such as mail or sn"
@@ -218,9 +222,9 @@ fn compile(
     policy: &mut FieldReader<'_, '_>,
     key: &str,
     source: &str,
-    extent: MatchMode,
+    match_mode: MatchMode,
 ) -> Option<Pattern> {
-    let pattern = Pattern::compile(source, extent, true);
+    let pattern = Pattern::compile(source, match_mode, true);
     pattern
         .map_err(|error| policy.error_at(key, &error.to_string()))
         .ok()

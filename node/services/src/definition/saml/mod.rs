@@ -130,7 +130,7 @@ pub(super) fn require_asserted_factors(
         return policy;
     };
     let satisfies = |factor: &Factor| context.factors.contains(factor);
-    if policy.bypassed || !(policy.factors.is_empty() || policy.factors.iter().any(satisfies)) {
+    if policy.bypass_all || !(policy.factors.is_empty() || policy.factors.iter().any(satisfies)) {
         let message = "implies a second factor that multifactorPolicy does not require, so no user \
                     could log in; change one of them";
         fields.error_at(CONTEXT_CLASS_KEY, message);

@@ -32,14 +32,14 @@ pub(in super::super) fn read_targeted_id(policy: &mut FieldReader<'_, '_>) -> At
 
 /// Reads the SPs to which a `PatternMatchingEntityIdAttributeReleasePolicy` applies.
 pub(in super::super) fn read_entity_ids(policy: &mut FieldReader<'_, '_>) -> Option<EntityFilter> {
-    let extent = if policy.flag("fullMatch", true) {
+    let match_mode = if policy.flag("fullMatch", true) {
         MatchMode::Full
     } else {
         MatchMode::Partial
     };
     let include = !policy.flag("reverseMatch", false);
     let source = policy.required_text("entityIds", MAX_PATTERN_BYTES)?;
-    match Pattern::compile(&source, extent, true) {
+    match Pattern::compile(&source, match_mode, true) {
         Ok(pattern) => Some(EntityFilter { pattern, include }),
         Err(e) => {
             policy.error_at("entityIds", &e.to_string());

@@ -96,7 +96,7 @@ fn zones_may_be_offsets() {
 fn access_is_limited_to_listed_handlers() {
     let headers = http::HeaderMap::new();
     let criteria = r#""criteria": {"@class": "PAllowedAuthenticationHandlersRegisteredServiceAuthenticationPolicyCriteria"}"#;
-    for (extra, staff, file) in [
+    for (extra, allows_staff, allows_file) in [
         (
             r#""requiredHandlers": ["java.util.HashSet", ["Staff"]]"#.to_owned(),
             true,
@@ -117,7 +117,7 @@ fn access_is_limited_to_listed_handlers() {
         (r#""requiredHandlers": []"#.to_owned(), true, true),
     ] {
         let service = valid_service(&extra);
-        for (handler, is_granted) in [("staff", staff), ("file", file)] {
+        for (handler, is_granted) in [("staff", allows_staff), ("file", allows_file)] {
             let access = service.check_access(&test_user(), handler, &request_at(0, &headers));
             assert_eq!(
                 access == AccessDecision::Granted,

@@ -206,7 +206,7 @@ fn missing_required_keys_are_errors() {
 
 #[test]
 fn supports_all_matching_strategies() {
-    let strategy = |body: &str, url: &str| {
+    let matches_with = |body: &str, url: &str| {
         let text = definition_text(&format!("\"matchingStrategy\": {{\"@class\": \"P{body}}}"));
         let text = text.replace("^https://app\\\\.edu/.*", "https://a.edu/x");
         parse_text(&text).0.unwrap().matches(url).unwrap()
@@ -232,7 +232,7 @@ fn supports_all_matching_strategies() {
         (prefix, "https://bb/", false),
         (prefix, "https", false),
     ] {
-        assert_eq!(strategy(body, url), expected, "{body} {url}");
+        assert_eq!(matches_with(body, url), expected, "{body} {url}");
     }
 }
 

@@ -161,13 +161,13 @@ fn custom_scopes_release_their_claims() {
         claims
     );
     assert_eq!(subject_and_claims(&service, &["openid"]).1, value!({}));
-    let free = policy("ScopeFree", r#""allowedAttributes": ["role"]"#);
-    let service = client(URI, &format!("{scopes}{free}"));
+    let scope_free_policy = policy("ScopeFree", r#""allowedAttributes": ["role"]"#);
+    let service = client(URI, &format!("{scopes}{scope_free_policy}"));
     assert_eq!(
         subject_and_claims(&service, &["openid", "other"]).1,
         value!({ "role": roles })
     );
-    let (service, _) = read_client(OAUTH, URI, &free);
+    let (service, _) = read_client(OAUTH, URI, &scope_free_policy);
     assert!(
         service.is_none(),
         "scope policies are rejected for plain OAuth clients"
@@ -267,10 +267,10 @@ fn reads_client_auth_methods() {
         "{report:?}"
     );
 
-    let set = r#"{"keys": [{"kty": "EC", "crv": "P-256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
+    let jwks = r#"{"keys": [{"kty": "EC", "crv": "P-256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
         "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
     let method = r#""tokenEndpointAuthenticationMethod": "private_key_jwt""#;
-    let inline = client_settings(&format!("{method}, \"jwks\": {}", value!(set)));
+    let inline = client_settings(&format!("{method}, \"jwks\": {}", value!(jwks)));
     assert!(
         matches!(&inline.auth_method, ClientAuthMethod::PrivateKeyJwt(keys) if keys.len() == 1)
     );
@@ -292,11 +292,11 @@ fn reads_client_auth_methods() {
         report.errors[0].message.contains("cannot read the file"),
         "{report:?}"
     );
-    std::fs::write(&keys, set).unwrap();
+    std::fs::write(&keys, jwks).unwrap();
     let (service, report) = load();
     assert_eq!(report, DefinitionReport::default());
-    let proof = &service.oidc.as_ref().unwrap().auth_method;
-    assert!(matches!(proof, ClientAuthMethod::PrivateKeyJwt(keys) if keys.len() == 1));
+    let auth_method = &service.oidc.as_ref().unwrap().auth_method;
+    assert!(matches!(auth_method, ClientAuthMethod::PrivateKeyJwt(keys) if keys.len() == 1));
 }
 
 #[test]
@@ -422,8 +422,8 @@ fn unsafe_unsupported_settings_are_rejected() {
         let (service, report) = read_client(OIDC, pattern, "");
         assert!(service.is_none(), "{pattern}");
         assert_eq!(report.errors[0].key, "serviceId", "{pattern}");
-        let machine = r#""supportedGrantTypes": ["client_credentials"]"#;
-        let (service, report) = read_client(OIDC, pattern, machine);
+        let client_credentials_only = r#""supportedGrantTypes": ["client_credentials"]"#;
+        let (service, report) = read_client(OIDC, pattern, client_credentials_only);
         assert!(
             service.is_some() && report == DefinitionReport::default(),
             "{report:?}"

@@ -245,14 +245,14 @@ const CASES: &[(&str, &str, &str)] = &[
 
 #[test]
 fn unsupported_and_invalid_settings_are_rejected() {
-    for (start, rest, key) in CASES {
-        let extra = format!("{start}{rest}");
+    for (prefix, rest, key) in CASES {
+        let extra = format!("{prefix}{rest}");
         let (service, report) = parse_with(&extra);
         assert!(service.is_none(), "{extra}");
-        let found = report
+        let has_expected_error = report
             .errors
             .iter()
             .any(|e| e.key.starts_with(key) && (6..=8).contains(&e.line));
-        assert!(found, "{extra}: {report:?}");
+        assert!(has_expected_error, "{extra}: {report:?}");
     }
 }

@@ -92,17 +92,23 @@ fn supports_saml_release_policies() {
     let service = service.0.unwrap_or_else(|| panic!("{:?}", service.1));
     let mut principal = test_user();
     principal.name = UserName::from_stored("casuser");
-    let names = |entity: &str| {
+    let released_to = |entity: &str| {
         let released = service.release(&principal, entity).unwrap().attributes;
         let first_value = |(name, mut values): (String, Vec<String>)| (name, values.remove(0));
         released.into_iter().map(first_value).collect::<Vec<_>>()
     };
     let id = "urn:oid:1.3.6.1.4.1.5923.1.1.1.10".to_owned();
     let expected = [(id.clone(), "bhb1if0QzFdkKSS5xkcNCALXtGE=".to_owned())];
-    assert_eq!(names("https://sp.testshib.org/shibboleth-sp"), expected);
-    assert_eq!(names("https://other.edu/sp").len(), 2);
-    let form = service.saml.as_ref().unwrap().attributes.for_attribute(&id);
-    assert_eq!(form.value_type, Some(AttributeValueType::PersistentName));
+    assert_eq!(
+        released_to("https://sp.testshib.org/shibboleth-sp"),
+        expected
+    );
+    assert_eq!(released_to("https://other.edu/sp").len(), 2);
+    let attribute_format = service.saml.as_ref().unwrap().attributes.for_attribute(&id);
+    assert_eq!(
+        attribute_format.value_type,
+        Some(AttributeValueType::PersistentName)
+    );
     assert!(!service.document.to_string().contains("OqmG80fEKBQt"));
 
     let (service, report) = read_saml(&format!(

@@ -158,7 +158,7 @@ fn has_unavailable_source(account: &ActiveAccount) -> bool {
 
 /// Returns the account id of a user. The source is queried only if the login did not record
 /// one.
-pub async fn identify(sso: &Sso, user: &User) -> AccountId {
+pub async fn resolve_account_id(sso: &Sso, user: &User) -> AccountId {
     match user.login.account_id.id() {
         Some(id) => AccountId::Known(id.to_owned()),
         None => sso.authn.account_id(&user.name).await,
@@ -181,7 +181,7 @@ pub(in crate::sign_in) async fn mfa_ownership(
     let Some(factors) = &sso.factors else {
         return RecordOwnership::Own;
     };
-    let account_id = identify(sso, user).await;
+    let account_id = resolve_account_id(sso, user).await;
     factors
         .check_ownership(&sso.authn, &user.name, handler, &account_id)
         .await

@@ -7,7 +7,9 @@ use castor_proto::ticket::TicketId;
 
 use super::account::mfa_ownership;
 use super::authorize::{AuthorizationPurpose, authorize, check_access};
-use super::hook::{HookCall, HookStop, defer_for_hook, has_missed_hook, next_hook_event, run_hook};
+use super::hook::{
+    HookCall, HookStop, defer_for_hook, needs_login_hook, next_hook_event, run_hook,
+};
 use super::mfa::{is_exempt, is_mfa_protected, mark_exemption, missing_factors};
 use super::{
     Authorized, Denial, LoginStart, NewSession, TicketDestination, create_session,
@@ -141,7 +143,7 @@ async fn run_login_hook(
     handler: &str,
     service_url: Option<&str>,
 ) -> Result<(), ApiLoginError> {
-    if !has_missed_hook(context, user) {
+    if !needs_login_hook(context, user) {
         return Ok(());
     }
     let call = HookCall {
@@ -230,7 +232,7 @@ impl ApiLogin {
             is_account_checked: true,
             remember_me: false,
             lifetimes,
-            earlier: None,
+            previous_session: None,
         }
     }
 
@@ -259,32 +261,39 @@ impl ApiLogin {
     pub async fn create_session_for<'a>(
         self,
         context: &'a RequestContext<'_>,
-        to: TicketDestination<'a>,
+        destination: TicketDestination<'a>,
     ) -> Result<Authorized<'static>, Denial> {
         let mut login = self;
-        if let Some(event) = next_hook_event(context, &login.principal, Some(to.service)) {
-            let call = HookCall::new(event, login.handler, Some(to));
+        if let Some(event) = next_hook_event(context, &login.principal, Some(destination.service)) {
+            let call = HookCall::new(event, login.handler, Some(destination));
             run_hook(context, &mut login.principal, call).await?;
         }
-        let access = check_access(context, to.service, &login.principal, login.handler);
-        access.map_err(|denial| to.audit_denial(context, login.principal.name.as_str(), denial))?;
+        let access = check_access(
+            context,
+            destination.service,
+            &login.principal,
+            login.handler,
+        );
+        access.map_err(|denial| {
+            destination.audit_denial(context, login.principal.name.as_str(), denial)
+        })?;
         let created = create_session(
             context,
-            login.into_new_session(to.service.lifetimes),
+            login.into_new_session(destination.service.lifetimes),
             None,
-            Some(to),
+            Some(destination),
         )
         .await?;
         take_first_ticket(
             context,
             &created.session,
-            to,
+            destination,
             created.ticket.ok_or(Denial::UNDECIDED)?,
         )?;
         authorize(
             context,
             Cow::Owned(created.session),
-            Arc::clone(to.service),
+            Arc::clone(destination.service),
             AuthorizationPurpose::User,
         )
     }

@@ -7,7 +7,7 @@ use castor_proto::ticket::TicketKey;
 use castor_proto::time::TicketTime;
 
 use super::Denial;
-use super::hook::has_missed_hook;
+use super::hook::needs_login_hook;
 use super::mfa::{expire_factors, missing_factors, principal_for_request};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
@@ -85,7 +85,7 @@ pub(super) fn authorize<'a>(
         check_access(context, &service, user, &session.tgt.handler)
     };
     match purpose {
-        AuthorizationPurpose::User if has_missed_hook(context, &session.tgt.principal) => {
+        AuthorizationPurpose::User if needs_login_hook(context, &session.tgt.principal) => {
             return Err(Denial::LoginRequired);
         }
         AuthorizationPurpose::User => {
@@ -118,13 +118,16 @@ pub(super) fn check_access(
     user: &User,
     handler: &str,
 ) -> Result<(), Denial> {
-    let refused = || Denial::AccessRefused(describe_denial(service, user, handler));
+    let access_denial = || Denial::AccessRefused(describe_denial(service, user, handler));
     match service.check_access(user, handler, &context.access_request()) {
         AccessDecision::Granted => {}
         AccessDecision::Closed => return Err(Denial::ServiceClosed),
-        AccessDecision::Denied => return Err(refused()),
+        AccessDecision::Denied => return Err(access_denial()),
         AccessDecision::Unknown => {
-            let (attribute, cause) = service.access.find_unknown(user).ok_or_else(refused)?;
+            let (attribute, cause) = service
+                .access
+                .find_unknown(user)
+                .ok_or_else(access_denial)?;
             return Err(Denial::UnknownAttribute {
                 attribute: attribute.to_owned(),
                 cause,
@@ -146,7 +149,7 @@ pub(in crate::sign_in) fn accepts_session(
     service: &RegisteredService,
 ) -> bool {
     let tickets = &context.sso.tickets;
-    !has_missed_hook(context, &session.tgt.principal)
+    !needs_login_hook(context, &session.tgt.principal)
         && service.accepts_session(&SessionFacts {
             principal: &session.tgt.principal,
             authenticated_at: session

@@ -29,7 +29,7 @@ pub(in crate::sign_in) struct NewSession {
     /// The lifetimes of the service for which the user logs in.
     pub(in crate::sign_in) lifetimes: ServiceLifetimes,
     /// The earlier authentication that the session continues.
-    pub(in crate::sign_in) earlier: Option<PreviousSession>,
+    pub(in crate::sign_in) previous_session: Option<PreviousSession>,
 }
 
 /// A new session.
@@ -50,28 +50,28 @@ struct SessionEvictor {
 /// user may access `destination`, the first service ticket is created in the same round trip.
 pub(in crate::sign_in) async fn create_session(
     context: &RequestContext<'_>,
-    new: NewSession,
+    new_session: NewSession,
     replaces: Option<&Session>,
     destination: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, Denial> {
-    let user_name = new.principal.name.clone();
+    let user_name = new_session.principal.name.clone();
     // Only replacing a session of the same user makes room under the limit.
-    let replaces = replaces.filter(|old| old.tgt.principal.is_same_account(&new.principal));
-    let start = new.start;
-    if new.is_account_checked {
+    let replaces = replaces.filter(|old| old.tgt.principal.is_same_account(&new_session.principal));
+    let start = new_session.start;
+    if new_session.is_account_checked {
         check_revocation(context, &user_name, start)?;
     } else {
         recheck_account(
             context,
-            &new.principal,
-            new.handler,
+            &new_session.principal,
+            new_session.handler,
             start,
-            replaces.is_some() && new.earlier.is_some(),
+            replaces.is_some() && new_session.previous_session.is_some(),
         )
         .await?;
     }
-    end_previous_owner_sessions(context, &new.principal).await;
-    let created = create_within_limit(context, new, replaces, destination)
+    end_previous_owner_sessions(context, &new_session.principal).await;
+    let created = create_within_limit(context, new_session, replaces, destination)
         .await
         .map_err(Denial::from);
     let created = created.inspect_err(|denial| {
@@ -157,7 +157,8 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
     let Some(id) = user.login.account_id.id() else {
         return;
     };
-    let is_foreign = |session: &Session| session.tgt.principal.login.account_id.conflicts_with(id);
+    let has_other_owner =
+        |session: &Session| session.tgt.principal.login.account_id.conflicts_with(id);
     let has_id = |session: &Session| session.tgt.principal.login.account_id.id().is_some();
     let mut sessions = context
         .sso
@@ -167,8 +168,8 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
         .peekable();
     // If the newest session belongs to this account, the previous owner's sessions were ended when
     // it was created.
-    if sessions.peek().is_some_and(is_foreign) {
-        for session in sessions.filter(is_foreign).collect::<Vec<_>>() {
+    if sessions.peek().is_some_and(has_other_owner) {
+        for session in sessions.filter(has_other_owner).collect::<Vec<_>>() {
             end_other_session(
                 context,
                 session,
@@ -212,7 +213,7 @@ fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option
     Some(
         user.login
             .bypass_code_expiry()?
-            .millis_since(context.sso.tickets.date_now())
+            .millis_since(context.sso.tickets.wall_now())
             .max(1),
     )
 }
@@ -245,34 +246,49 @@ pub(super) async fn create_offline_session(
 
 async fn create_within_limit(
     context: &RequestContext<'_>,
-    new: NewSession,
+    new_session: NewSession,
     replaces: Option<&Session>,
-    to: Option<TicketDestination<'_>>,
+    destination: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, TicketError> {
     let (tickets, replaces) = (&context.sso.tickets, replaces.map(Session::key));
-    if !tickets.may_start_session(new.principal.name.as_str(), replaces) {
+    if !tickets.may_start_session(new_session.principal.name.as_str(), replaces) {
         return Err(TicketError::SessionLimit);
     }
-    let to = to.filter(|to| {
-        next_hook_event(context, &new.principal, Some(to.service)).is_none()
-            && check_access(context, to.service, &new.principal, new.handler).is_ok()
+    let destination = destination.filter(|destination| {
+        next_hook_event(context, &new_session.principal, Some(destination.service)).is_none()
+            && check_access(
+                context,
+                destination.service,
+                &new_session.principal,
+                new_session.handler,
+            )
+            .is_ok()
     });
-    let remaining = bypass_code_remaining_ms(context, &new.principal)
+    let remaining = bypass_code_remaining_ms(context, &new_session.principal)
         .map(|remaining| u32::try_from(remaining / 1000).unwrap_or(u32::MAX).max(1));
     let start = SessionStart {
-        principal: new.principal,
-        handler: new.handler,
-        remember_me: new.remember_me,
-        client_address: context.client.client.address_text(),
-        max_lifetime_secs: new.lifetimes.session.into_iter().chain(remaining).min(),
-        max_idle_secs: new.lifetimes.session_idle,
-        previous: new.earlier,
+        principal: new_session.principal,
+        handler: new_session.handler,
+        remember_me: new_session.remember_me,
+        client_address: context.client.remote.address_text(),
+        max_lifetime_secs: new_session
+            .lifetimes
+            .session
+            .into_iter()
+            .chain(remaining)
+            .min(),
+        max_idle_secs: new_session.lifetimes.session_idle,
+        previous: new_session.previous_session,
     };
-    let (session, ticket) = match to {
-        Some(to) => {
-            let ticket = to.to_ticket(start.previous.is_none());
+    let (session, ticket) = match destination {
+        Some(destination) => {
+            let ticket = destination.to_ticket(start.previous.is_none());
             let (session, ticket) = tickets
-                .start_session_with_ticket(start, ticket, to.service.lifetimes.service_ticket)
+                .start_session_with_ticket(
+                    start,
+                    ticket,
+                    destination.service.lifetimes.service_ticket,
+                )
                 .await?;
             (session, Some(ticket))
         }
@@ -345,11 +361,11 @@ impl SessionEvictor {
         }
         while let Some(joined) = tasks.join_next().await {
             match joined {
-                Ok((session, end, Ok(Some((visited, missing))))) => {
+                Ok((session, end, Ok(Some((visited, unacknowledged))))) => {
                     self.audit_eviction(&session, &end);
                     self.slo.notify(SessionEnd {
                         visited,
-                        partial: missing > 0,
+                        partial: unacknowledged > 0,
                         ..end
                     });
                 }
@@ -383,14 +399,14 @@ pub(in crate::sign_in) fn session_end(
 ) -> SessionEnd {
     SessionEnd {
         key: id.key(),
-        masked: id.masked(),
+        masked_id: id.masked(),
         principal: None,
         visited: Vec::new(),
         partial: false,
         reason,
         origin: LogoutOrigin {
             actor: None,
-            client: client.client.address,
+            client: client.remote.address,
             request: Some(client.request_id.clone()),
         },
         requester: None,

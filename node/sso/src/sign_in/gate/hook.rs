@@ -99,13 +99,13 @@ impl<'a> HookCall<'a> {
     pub(in crate::sign_in) fn new(
         event: HookEvent,
         handler: &'a str,
-        to: Option<TicketDestination<'a>>,
+        destination: Option<TicketDestination<'a>>,
     ) -> Self {
         Self {
             event,
             handler,
-            service_url: to.map(|to| to.address),
-            service: to.map(|to| &**to.service),
+            service_url: destination.map(|destination| destination.address),
+            service: destination.map(|destination| &**destination.service),
             is_browser: false,
             resumed: None,
         }
@@ -130,7 +130,7 @@ pub(in crate::sign_in) fn next_hook_event(
 
 /// Returns whether a hook is configured but has no verdict for this login. That includes logins
 /// from before the hook was configured, and from nodes without it.
-pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &User) -> bool {
+pub(super) fn needs_login_hook(context: &RequestContext<'_>, user: &User) -> bool {
     next_hook_event(context, user, None).is_some()
 }
 
@@ -176,7 +176,7 @@ pub(in crate::sign_in) fn factors_digest(
 }
 
 /// Returns whether the hook must be called before a session gets a ticket for a service.
-pub(super) fn is_first_ticket(
+pub(super) fn needs_service_hook(
     context: &RequestContext<'_>,
     session: &Session,
     service: &RegisteredService,
@@ -219,7 +219,7 @@ fn has_visited(
 }
 
 /// Calls the hook before a session's first ticket for a service. The caller audits a denial.
-pub(super) async fn check_first_ticket(
+pub(super) async fn run_service_hook(
     context: &RequestContext<'_>,
     user: &User,
     call: HookCall<'_>,
@@ -313,7 +313,7 @@ async fn call_hook(
         handler: call.handler,
         service_url: call.service_url,
         service: call.service,
-        address: context.client.client.address,
+        address: context.client.remote.address,
         is_browser: call.is_browser,
         languages: context
             .client
@@ -338,7 +338,7 @@ async fn call_hook(
 /// respond with 503 and change nothing.
 pub(in crate::sign_in) async fn defer_for_hook(context: &RequestContext<'_>) -> bool {
     let defers = context.headers.contains_key(DEFER_HEADER)
-        && context.retry() == RetryMode::ByProxy
+        && context.retry_mode() == RetryMode::ByProxy
         && context.sso.config.load().hook.url.is_some();
     if defers {
         context.notes().defer().await;

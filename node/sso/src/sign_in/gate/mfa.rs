@@ -212,7 +212,7 @@ pub fn may_enroll(context: &RequestContext<'_>) -> bool {
 /// reminder is due.
 pub(in crate::sign_in) fn days_until_mfa_required(sso: &Sso, principal: &User) -> Option<u64> {
     let config = sso.config.load();
-    let remaining_ms = config.factors.ms_until_enforced(sso.tickets.date_now());
+    let remaining_ms = config.factors.ms_until_enforced(sso.tickets.wall_now());
     // Duo enrolls users itself.
     let is_affected = remaining_ms > 0
         && !has_duo(&sso.config.load())

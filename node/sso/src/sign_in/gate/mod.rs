@@ -30,7 +30,7 @@ mod session;
 mod site;
 mod token;
 
-pub use account::{fit_into_session, identify, owns_mfa_record, to_principal};
+pub use account::{fit_into_session, owns_mfa_record, resolve_account_id, to_principal};
 pub use api_client::{
     ApiCredentials, ApiLogin, ApiLoginError, UserProfile, authenticate_api_client,
 };
@@ -66,7 +66,7 @@ pub(super) use mfa::{
 };
 pub(super) use revocation::{LoginStart, find_revocation};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
-pub(super) use session::look_up;
+pub(super) use session::find_login_session;
 
 /// The feature that a node advertises if it has the gate. Some rules wait until all nodes do,
 /// because users would otherwise alternate between two sets of rules.

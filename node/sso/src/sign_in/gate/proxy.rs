@@ -6,7 +6,7 @@ use std::sync::Arc;
 use castor_proto::ticket::TicketId;
 
 use super::authorize::{AuthorizationPurpose, accepts_session, authorize};
-use super::hook::{HookCall, check_first_ticket, is_first_ticket};
+use super::hook::{HookCall, needs_service_hook, run_service_hook};
 use super::session::{GrantSessions, find_grant_sessions};
 use super::{Authorized, ConsumedTicket, Denial, TicketDestination};
 use crate::sign_in::request::RequestContext;
@@ -47,7 +47,7 @@ pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
 /// A proxy-granting ticket whose session is still valid.
 pub struct ProxyGrant {
     ticket: ProxySession,
-    origin: GrantSessions,
+    sessions: GrantSessions,
 }
 
 /// Looks up a proxy-granting ticket.
@@ -61,20 +61,20 @@ pub async fn find_proxy_grant(
     let ticket = context
         .sso
         .tickets
-        .find_pgt(id, context.retry())
+        .find_pgt(id, context.retry_mode())
         .await?
         .ok_or(Denial::SESSION_ENDED)?;
-    let origin = find_grant_sessions(context, ticket.session).await?;
-    if origin.is_browser_idle {
+    let sessions = find_grant_sessions(context, ticket.session).await?;
+    if sessions.is_browser_idle {
         return Err(Denial::SESSION_ENDED);
     }
-    Ok(ProxyGrant { ticket, origin })
+    Ok(ProxyGrant { ticket, sessions })
 }
 
 impl ProxyGrant {
     /// Returns the user name at Castor, for the audit log.
     pub fn user_name(&self) -> &str {
-        self.origin.login.tgt.principal.name.as_str()
+        self.sessions.original.tgt.principal.name.as_str()
     }
 
     /// Issues a proxy ticket.
@@ -84,31 +84,34 @@ impl ProxyGrant {
     pub async fn issue(
         &self,
         context: &RequestContext<'_>,
-        to: TicketDestination<'_>,
+        destination: TicketDestination<'_>,
     ) -> Result<TicketId, Denial> {
         self.check_holder(context)?;
-        let login = &self.origin.login;
+        let login = &self.sessions.original;
         authorize(
             context,
             Cow::Borrowed(login),
-            Arc::clone(to.service),
+            Arc::clone(destination.service),
             AuthorizationPurpose::Delegation,
         )?;
-        if !accepts_session(context, login, to.service) {
+        if !accepts_session(context, login, destination.service) {
             return Err(Denial::LoginRequired);
         }
-        if is_first_ticket(context, login, to.service) {
-            let call = HookCall::new(HookEvent::Service, &login.tgt.handler, Some(to));
-            Box::pin(check_first_ticket(context, &login.tgt.principal, call)).await?;
+        if needs_service_hook(context, login, destination.service) {
+            let call = HookCall::new(HookEvent::Service, &login.tgt.handler, Some(destination));
+            Box::pin(run_service_hook(context, &login.tgt.principal, call)).await?;
         }
-        let (service, lifetime) = (to.service.id, to.service.lifetimes.proxy_ticket);
+        let (service, lifetime) = (
+            destination.service.id,
+            destination.service.lifetimes.proxy_ticket,
+        );
         Ok(context
             .sso
             .tickets
             .issue_proxy_ticket(
                 &self.ticket,
-                self.origin.current,
-                to.address,
+                self.sessions.current,
+                destination.address,
                 service,
                 lifetime,
             )
@@ -135,19 +138,20 @@ impl ProxyGrant {
             None => {
                 let may_hold =
                     |service: &RegisteredService| may_proxy(service) && !has_ended(service.id);
-                let visits = context.sso.tickets.visited_services(self.origin.current);
+                let visits = context.sso.tickets.visited_services(self.sessions.current);
                 let visited: Vec<_> = visits
                     .iter()
                     .map(|(key, visit)| services.find_visited(*key, visit))
                     .collect();
-                let are_open = visited.iter().all(|service| {
+                let all_allow_request = visited.iter().all(|service| {
                     service
                         .as_ref()
                         .is_some_and(|service| service.allows_request(&request))
                 });
                 // The visit may reach this node later than the ticket.
                 visited.iter().flatten().any(|service| may_hold(service))
-                    || are_open && services.snapshot().iter().any(|service| may_hold(service))
+                    || all_allow_request
+                        && services.snapshot().iter().any(|service| may_hold(service))
             }
         };
         if is_allowed {

@@ -8,7 +8,7 @@ use castor_proto::ticket::{Payload, St, TicketId};
 
 use super::authorize::{AuthorizationPurpose, Authorized, accepts_session, authorize};
 use super::create::enforce_session_limit;
-use super::hook::{HookCall, check_first_ticket, is_first_ticket};
+use super::hook::{HookCall, needs_service_hook, run_service_hook};
 use super::{ApiLogin, Denial, SsoSession};
 use crate::sign_in::request::{RequestContext, log_ticket};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
@@ -68,7 +68,7 @@ impl TicketDestination<'_> {
 /// A request for a service ticket.
 #[derive(Clone, Copy)]
 pub(in crate::sign_in) struct ServiceTicketRequest<'a> {
-    pub(in crate::sign_in) to: TicketDestination<'a>,
+    pub(in crate::sign_in) destination: TicketDestination<'a>,
     pub(in crate::sign_in) session: &'a Session,
     /// Whether the user presented credentials for this ticket.
     pub(in crate::sign_in) from_new_login: bool,
@@ -90,47 +90,48 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
     request: ServiceTicketRequest<'a>,
 ) -> Result<IssuedTicket<'a>, Denial> {
     let ServiceTicketRequest {
-        to,
+        destination,
         session,
         from_new_login,
         resumed,
     } = request;
     let user = session.tgt.principal.name.as_str();
-    let authorized = authorize_user(context, session, to)?;
-    if is_first_ticket(context, session, to.service) {
+    let authorized = authorize_user(context, session, destination)?;
+    if needs_service_hook(context, session, destination.service) {
         let call = HookCall {
             is_browser: context.client.api_protocol.is_none(),
             resumed,
-            ..HookCall::new(HookEvent::Service, &session.tgt.handler, Some(to))
+            ..HookCall::new(HookEvent::Service, &session.tgt.handler, Some(destination))
         };
         // Boxed to keep the future small when there is no hook.
-        let result = Box::pin(check_first_ticket(
+        let result = Box::pin(run_service_hook(
             context,
             &authorized.session().tgt.principal,
             call,
         ))
         .await;
-        result.map_err(|stop| to.audit_denial(context, user, stop.into()))?;
+        result.map_err(|stop| destination.audit_denial(context, user, stop.into()))?;
     }
     if enforce_session_limit(context, session, SessionLimitTrigger::BeforeUse).await {
-        let details = RefusalDetails::new(RefusalReason::TooManySessions, Some(to.address));
+        let details =
+            RefusalDetails::new(RefusalReason::TooManySessions, Some(destination.address));
         context.audit_refusal(
             AuditAction::ServiceTicketNotCreated,
             Some(user),
-            format!("one session too many: {}", to.address),
+            format!("one session too many: {}", destination.address),
             details,
         );
         return Err(Denial::SESSION_ENDED);
     }
     let issued = context.sso.tickets.issue_service_ticket(
         session,
-        to.to_ticket(from_new_login),
-        to.service.lifetimes.service_ticket,
+        destination.to_ticket(from_new_login),
+        destination.service.lifetimes.service_ticket,
     );
     let id = issued
         .await
-        .map_err(|error| to.audit_denial(context, user, error.into()))?;
-    to.audit_issue(context, user, &id);
+        .map_err(|error| destination.audit_denial(context, user, error.into()))?;
+    destination.audit_issue(context, user, &id);
     Ok(IssuedTicket { id, authorized })
 }
 
@@ -138,29 +139,30 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
 pub(in crate::sign_in) fn take_first_ticket<'a>(
     context: &RequestContext<'_>,
     session: &'a Session,
-    to: TicketDestination<'_>,
+    destination: TicketDestination<'_>,
     issued: Result<TicketId, TicketError>,
 ) -> Result<IssuedTicket<'a>, Denial> {
     let user = session.tgt.principal.name.as_str();
-    let id = issued.map_err(|error| to.audit_denial(context, user, error.into()))?;
-    let authorized = authorize_user(context, session, to)?;
-    to.audit_issue(context, user, &id);
+    let id = issued.map_err(|error| destination.audit_denial(context, user, error.into()))?;
+    let authorized = authorize_user(context, session, destination)?;
+    destination.audit_issue(context, user, &id);
     Ok(IssuedTicket { id, authorized })
 }
 
 fn authorize_user<'a>(
     context: &RequestContext<'_>,
     session: &'a Session,
-    to: TicketDestination<'_>,
+    destination: TicketDestination<'_>,
 ) -> Result<Authorized<'a>, Denial> {
     let authorized = authorize(
         context,
         Cow::Borrowed(session),
-        Arc::clone(to.service),
+        Arc::clone(destination.service),
         AuthorizationPurpose::User,
     );
-    authorized
-        .map_err(|denial| to.audit_denial(context, session.tgt.principal.name.as_str(), denial))
+    authorized.map_err(|denial| {
+        destination.audit_denial(context, session.tgt.principal.name.as_str(), denial)
+    })
 }
 
 /// Issues a service ticket to an API client. `fresh_login` is set if the request had credentials.
@@ -170,7 +172,7 @@ fn authorize_user<'a>(
 pub async fn issue_to_api_client(
     context: &RequestContext<'_>,
     session: &SsoSession,
-    to: TicketDestination<'_>,
+    destination: TicketDestination<'_>,
     fresh_login: Option<&ApiLogin>,
 ) -> Result<TicketId, Denial> {
     let session = &*session.0;
@@ -178,13 +180,14 @@ pub async fn issue_to_api_client(
         Some(login) => {
             (!login.principal.is_same_account(&session.tgt.principal)).then_some(Denial::OtherUser)
         }
-        None => (!accepts_session(context, session, to.service)).then_some(Denial::LoginRequired),
+        None => (!accepts_session(context, session, destination.service))
+            .then_some(Denial::LoginRequired),
     };
     if let Some(denial) = denial {
-        return Err(to.audit_denial(context, session.tgt.principal.name.as_str(), denial));
+        return Err(destination.audit_denial(context, session.tgt.principal.name.as_str(), denial));
     }
     let request = ServiceTicketRequest {
-        to,
+        destination,
         session,
         from_new_login: fresh_login.is_some(),
         resumed: None,
@@ -214,10 +217,10 @@ pub async fn consume(
 ) -> Result<ConsumedTicket, ConsumeTicketError> {
     let tickets = &context.sso.tickets;
     match tickets.consume(claim).await {
-        ConsumeOutcome::Accepted(granted) => Ok(ConsumedTicket(granted)),
-        ConsumeOutcome::Rejected(refusal) => Err(ConsumeTicketError::Refused(
-            refusal,
-            tickets.describe_rejected(claim.ticket, refusal).await,
+        ConsumeOutcome::Accepted(claimed) => Ok(ConsumedTicket(claimed)),
+        ConsumeOutcome::Rejected(rejection) => Err(ConsumeTicketError::Refused(
+            rejection,
+            tickets.describe_rejected(claim.ticket, rejection).await,
         )),
         ConsumeOutcome::Undecided => Err(ConsumeTicketError::Undecided),
     }

@@ -33,7 +33,7 @@ impl SsoSession {
     }
 
     /// Returns the services that a logout has to notify.
-    pub fn visits(&self, context: &RequestContext<'_>) -> VisitedServices {
+    pub fn services_to_notify(&self, context: &RequestContext<'_>) -> VisitedServices {
         context.sso.tickets.unnotified_services(&self.0.key())
     }
 }
@@ -47,7 +47,7 @@ pub async fn find_session(
 }
 
 /// Looks up a session for the login pages, and removes its expired factors.
-pub(in crate::sign_in) async fn look_up(
+pub(in crate::sign_in) async fn find_login_session(
     context: &RequestContext<'_>,
     id: &TicketId,
 ) -> SessionLookup {
@@ -59,8 +59,8 @@ pub(in crate::sign_in) async fn look_up(
         .map(|mut stored| {
             let mut session = Cow::Borrowed(&*stored);
             expire_factors(context, &mut session, context.client.arrived_at);
-            if let Cow::Owned(expired) = session {
-                *stored = expired;
+            if let Cow::Owned(updated) = session {
+                *stored = updated;
             }
             stored
         })
@@ -69,7 +69,7 @@ pub(in crate::sign_in) async fn look_up(
 /// The sessions behind a token or a proxy-granting ticket.
 pub(super) struct GrantSessions {
     /// The session in which the credential was issued. Authorization is based on this login.
-    pub(super) login: Session,
+    pub(super) original: Session,
     /// The session that keeps the credential alive: the same one, or its successor after the user
     /// logged in again.
     pub(super) current: TicketKey,
@@ -97,7 +97,7 @@ pub(super) async fn find_grant_sessions(
         };
         replaced = Some(login);
     }
-    let (current, is_browser_idle) = match found.resolve(context.retry()) {
+    let (current, is_browser_idle) = match found.resolve(context.retry_mode()) {
         SessionLookup::Live(session) => (*session, false),
         SessionLookup::Idle(session) => (*session, true),
         SessionLookup::Ended | SessionLookup::NotFound => return Err(Denial::SESSION_ENDED),
@@ -105,7 +105,7 @@ pub(super) async fn find_grant_sessions(
     };
     Ok(GrantSessions {
         current: current.key(),
-        login: replaced.unwrap_or(current),
+        original: replaced.unwrap_or(current),
         is_browser_idle,
     })
 }

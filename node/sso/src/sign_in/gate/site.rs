@@ -42,7 +42,7 @@ pub async fn authorize_site(
         .tickets
         .find_session(id)
         .await
-        .resolve(context.retry())
+        .resolve(context.retry_mode())
     {
         SessionLookup::Live(session) => *session,
         SessionLookup::Idle(_) | SessionLookup::Ended | SessionLookup::NotFound => {
@@ -98,26 +98,26 @@ pub async fn consume_site_ticket(
         format: None,
     };
     let message = format!("{} for {}", ticket.masked(), site.service);
-    let granted = match context.sso.tickets.consume(&claim).await {
-        ConsumeOutcome::Accepted(granted) => granted,
-        ConsumeOutcome::Rejected(refusal) => {
+    let claimed = match context.sso.tickets.consume(&claim).await {
+        ConsumeOutcome::Accepted(claimed) => claimed,
+        ConsumeOutcome::Rejected(rejection) => {
             context.audit(
                 AuditAction::ServiceTicketValidateFailed,
                 None,
-                format!("{message}: {}", refusal.as_str()),
+                format!("{message}: {}", rejection.as_str()),
             );
-            return Err(Denial::Ticket(refusal));
+            return Err(Denial::Ticket(rejection));
         }
         ConsumeOutcome::Undecided => return Err(Denial::UNDECIDED),
     };
-    let user = Some(granted.session.tgt.principal.name.as_str());
+    let user = Some(claimed.session.tgt.principal.name.as_str());
     let is_for_site =
-        matches!(&granted.payload, Payload::St(st) if st.registered_service == site.id);
+        matches!(&claimed.payload, Payload::St(st) if st.registered_service == site.id);
     if is_for_site
-        && matches!(context.read_session_cookie(), SessionCookie::Session { id, .. } if id == granted.session.id)
+        && matches!(context.read_session_cookie(), SessionCookie::Session { id, .. } if id == claimed.session.id)
     {
         context.audit(AuditAction::ServiceTicketValidated, user, message);
-        return Ok(SsoSession(Box::new(granted.session)));
+        return Ok(SsoSession(Box::new(claimed.session)));
     }
     context.audit(
         AuditAction::ServiceTicketValidateFailed,

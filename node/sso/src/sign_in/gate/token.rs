@@ -45,7 +45,7 @@ impl ActiveClient {
         let settings = service
             .oidc
             .clone()
-            .filter(|_| service.is_active(context.sso.tickets.date_now()));
+            .filter(|_| service.is_active(context.sso.tickets.wall_now()));
         Ok(Self {
             settings: settings.ok_or(Denial::ServiceClosed)?,
             service,
@@ -245,7 +245,7 @@ impl<'a> TokenUse<'a> {
         let sessions = find_grant_sessions(self.context, token.grant.session).await;
         let sessions =
             sessions.inspect_err(|_| self.user = sso.tickets.session_owner(token.grant.session))?;
-        let login = &sessions.login;
+        let login = &sessions.original;
         self.user = Some(login.tgt.principal.name.to_string());
         // Refreshes by other clients do not keep this grant alive.
         if sessions.is_browser_idle
@@ -266,7 +266,7 @@ impl<'a> TokenUse<'a> {
             .consents
             .as_ref()
             .and_then(|consents| consents.revoked_at(&login.tgt.principal, self.client.id()));
-        if revoked_at.is_some_and(|date| sso.tickets.date(origin.issued_at) <= date) {
+        if revoked_at.is_some_and(|date| sso.tickets.to_wall_time(origin.issued_at) <= date) {
             return Err(Denial::ConsentRevoked);
         }
         if login.offline.is_some() && !self.client.settings.permits(OFFLINE_ACCESS) {
@@ -282,17 +282,19 @@ impl<'a> TokenUse<'a> {
     async fn authorize(
         &mut self,
         token: PresentedToken<'_>,
-        checks_account: bool,
+        recheck_account: bool,
     ) -> Result<(AuthorizedGrant, TicketKey), Denial> {
         let (
             GrantSessions {
-                mut login, current, ..
+                original: mut login,
+                current,
+                ..
             },
             mut origin,
         ) = self.find_sessions(token).await?;
         let is_offline = login.offline.is_some();
-        let original = (checks_account && !is_offline).then(|| login.tgt.principal.clone());
-        let is_incomplete = (is_offline || checks_account || origin.is_session_outdated)
+        let original = (recheck_account && !is_offline).then(|| login.tgt.principal.clone());
+        let is_incomplete = (is_offline || recheck_account || origin.is_session_outdated)
             && reload_attributes(self.context, &mut login).await?;
         origin.is_session_outdated |=
             original.is_some_and(|old| !has_same_attributes(&old, &login.tgt.principal));
@@ -332,20 +334,22 @@ impl<'a> TokenUse<'a> {
         scopes: &[String],
     ) -> Result<AuthorizedGrant, Denial> {
         let (tickets, client, code) = (&self.context.sso.tickets, self.client, claim.ticket);
-        let granted = match tickets.consume(claim).await {
-            ConsumeOutcome::Accepted(granted) => granted,
-            ConsumeOutcome::Rejected(refusal) => return Err(self.refuse_code(code, refusal).await),
+        let claimed = match tickets.consume(claim).await {
+            ConsumeOutcome::Accepted(claimed) => claimed,
+            ConsumeOutcome::Rejected(rejection) => {
+                return Err(self.refuse_code(code, rejection).await);
+            }
             ConsumeOutcome::Undecided => return Err(Denial::UNDECIDED),
         };
         let (Payload::St(ticket), Some(grant)) = (
-            &granted.payload,
-            tickets.grant_id(code, granted.session.key()),
+            &claimed.payload,
+            tickets.grant_id(code, claimed.session.key()),
         ) else {
             return Err(Denial::Ticket(TicketRejection::Unknown));
         };
         let origin = Some(TokenOrigin {
             service: ticket.registered_service,
-            issued_at: granted.created,
+            issued_at: claimed.created,
             is_session_outdated: false,
         });
         let token = PresentedToken {
@@ -363,7 +367,7 @@ impl<'a> TokenUse<'a> {
         if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
             && client.settings.permits(OFFLINE_ACCESS)
             && tickets.supports_offline_access()
-            && !granted
+            && !claimed
                 .session
                 .tgt
                 .principal
@@ -371,7 +375,7 @@ impl<'a> TokenUse<'a> {
                 .has_duo_waiver(client.service.id)
         {
             let offline =
-                create_offline_session(self.context, code, &granted.session, client.id(), lifetime)
+                create_offline_session(self.context, code, &claimed.session, client.id(), lifetime)
                     .await?;
             (result.grant.session, result.expires_at) = (offline.key(), offline.hard_expiry);
             result.scopes = client.settings.permitted_scopes(scopes);
@@ -396,14 +400,14 @@ impl<'a> TokenUse<'a> {
         })
     }
 
-    async fn refuse_code(&mut self, code: &TicketId, refusal: TicketRejection) -> Denial {
+    async fn refuse_code(&mut self, code: &TicketId, rejection: TicketRejection) -> Denial {
         let tickets = &self.context.sso.tickets;
         self.user = tickets
-            .describe_rejected(code, refusal)
+            .describe_rejected(code, rejection)
             .await
-            .and_then(|recalled| recalled.user);
+            .and_then(|details| details.user);
         // The code has leaked, so revoke its tokens too (RFC 6749, 4.1.2).
-        if refusal == TicketRejection::AlreadyUsed {
+        if rejection == TicketRejection::AlreadyUsed {
             match tickets.revoke_by_code(code).await {
                 Ok(()) => self.audit_revocation("its code was used again"),
                 Err(error) => {
@@ -411,7 +415,7 @@ impl<'a> TokenUse<'a> {
                 }
             }
         }
-        Denial::Ticket(refusal)
+        Denial::Ticket(rejection)
     }
 
     async fn refresh(
@@ -424,7 +428,7 @@ impl<'a> TokenUse<'a> {
         self.client
             .check_grant_type(self.context, GrantType::RefreshToken)?;
         let expires_at = tickets
-            .find_grant(token.grant, self.context.retry())
+            .find_grant(token.grant, self.context.retry_mode())
             .await?
             .ok_or(Denial::GrantEnded)?;
         let next = if self.client.settings.rotates_refresh_tokens {
@@ -466,9 +470,9 @@ pub async fn redeem_code(
     claim: &ClaimRequest<'_>,
     scopes: &[String],
 ) -> Result<AuthorizedGrant, Denial> {
-    let mut usage = TokenUse::new(context, client);
-    let result = usage.redeem(claim, scopes).await;
-    usage.audit(AuditAction::TokensNotCreated, result)
+    let mut token_use = TokenUse::new(context, client);
+    let result = token_use.redeem(claim, scopes).await;
+    token_use.audit(AuditAction::TokensNotCreated, result)
 }
 
 /// Redeems the refresh token with this number, using the current account, attributes and client
@@ -484,9 +488,9 @@ pub async fn refresh<'a>(
     token: PresentedToken<'a>,
     number: u64,
 ) -> Result<AuthorizedGrant, Denial> {
-    let mut usage = TokenUse::new(context, client);
-    let result = usage.refresh(token, number).await;
-    usage.audit(AuditAction::TokensNotCreated, result)
+    let mut token_use = TokenUse::new(context, client);
+    let result = token_use.refresh(token, number).await;
+    token_use.audit(AuditAction::TokensNotCreated, result)
 }
 
 /// Authorizes an access token of `client` for userinfo or introspection.
@@ -499,9 +503,9 @@ pub async fn authorize_access_token<'a>(
     client: &ActiveClient,
     token: PresentedToken<'a>,
 ) -> Result<AuthorizedGrant, Denial> {
-    let mut usage = TokenUse::new(context, client);
-    let result = usage.authorize(token, false).await;
-    Ok(usage.audit(AuditAction::TokenRefused, result)?.0)
+    let mut token_use = TokenUse::new(context, client);
+    let result = token_use.authorize(token, false).await;
+    Ok(token_use.audit(AuditAction::TokenRefused, result)?.0)
 }
 
 /// Revokes a grant and all its tokens at the request of its client.
@@ -513,16 +517,16 @@ pub async fn revoke(
     client: &ActiveClient,
     grant: GrantId,
 ) -> Result<(), TicketError> {
-    let mut usage = TokenUse::new(context, client);
+    let mut token_use = TokenUse::new(context, client);
     // A client credentials token has no session.
     if grant.session != grant.key {
-        usage.user = find_grant_sessions(context, grant.session)
+        token_use.user = find_grant_sessions(context, grant.session)
             .await
             .ok()
-            .map(|sessions| sessions.login.tgt.principal.name.into());
+            .map(|sessions| sessions.original.tgt.principal.name.into());
     }
     context.sso.tickets.end_grant(grant).await?;
-    usage.audit_revocation("revoked by the client");
+    token_use.audit_revocation("revoked by the client");
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use axum::response::Response;
 use http::StatusCode;
 
 use super::authenticated::{AuthenticatedLogin, Interstitial, LoginOptions};
-use super::mfa_verify::{MfaForm, accept_mfa_form};
+use super::mfa_verify::{MfaForm, handle_mfa_form};
 use super::new_login::clear_new_login_cookie;
 use super::pages::render_login_form;
 use super::passkey::{PasskeyForm, accept_passkey};
@@ -23,7 +23,7 @@ use super::single_sign_on::{login_with_cookie, reuse_concurrent_session};
 use super::steps::{continue_after_first_factor, start_enrollment};
 use super::warn::ConsentResponse;
 use crate::sign_in::Sso;
-use crate::sign_in::credentials::{CredentialResult, account_state, verify_credentials};
+use crate::sign_in::credentials::{CredentialResult, to_account_problem, verify_credentials};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_cookie, set_retry_after};
 use crate::sign_in::target::{LoginRefusal, NoTicketReason};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
@@ -238,13 +238,13 @@ fn merge_flow_state(
             None => form.single(name)?.map(str::to_owned),
         })
     };
-    let (service, by_target) = match service_parameter(query)? {
+    let (service, is_target_parameter) = match service_parameter(query)? {
         (None, _) => service_parameter(form)?,
         explicit => explicit,
     };
     let (service, is_saml1) = match service {
         None => (sealed.service, sealed.is_saml1),
-        explicit => (explicit, by_target),
+        explicit => (explicit, is_target_parameter),
     };
     Ok(FlowState {
         service,
@@ -290,7 +290,7 @@ async fn handle_submission(context: &RequestContext<'_>, submission: LoginSubmis
     }
     match event {
         FormEvent::Submit | FormEvent::Proceed | FormEvent::Decline => {}
-        FormEvent::Factor => return accept_mfa_form(context, &request, mfa).await,
+        FormEvent::Factor => return handle_mfa_form(context, &request, mfa).await,
         FormEvent::Interrupt => {
             return resume_interrupt(context, &request, &mfa.attempt, true).await;
         }
@@ -356,11 +356,11 @@ async fn accept_password(
         CredentialResult::Accepted {
             principal,
             handler,
-            notice,
+            expiry_warning,
             start,
         } => {
             let auth = AuthenticatedLogin {
-                interstitial: notice.map(Interstitial::Password),
+                interstitial: expiry_warning.map(Interstitial::Password),
                 ..AuthenticatedLogin::new(principal, handler, options, start)
             };
             continue_after_first_factor(context, request, auth).await
@@ -375,11 +375,11 @@ async fn accept_password(
             rejection,
             can_change: true,
         } => {
-            let state = Some(account_state(rejection));
+            let state = Some(to_account_problem(rejection));
             render_password_form(context, request, username.as_str(), options, state, None)
         }
         CredentialResult::AccountUnusable { rejection, .. } => {
-            let failure = LoginFailure::Account(account_state(rejection));
+            let failure = LoginFailure::Account(to_account_problem(rejection));
             render_login_form(context, request, Some(failure), username.as_str())
         }
         CredentialResult::Missing => render_login_form(

@@ -47,7 +47,7 @@ pub(super) const MAX_FAILURES: u8 = 5;
 /// The cookie that binds attempts to their browser.
 pub(super) const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
 /// The length of the cookie value: a timestamp and 16 random bytes, in hexadecimal.
-const ATTEMPT_DIGITS: usize = 48;
+const ATTEMPT_COOKIE_DIGITS: usize = 48;
 
 /// The feature that a node advertises if it can open sealed attempts. Also used as the sealing
 /// context.
@@ -123,7 +123,7 @@ impl PendingMfa {
     pub(super) fn new(
         auth: AuthenticatedLogin,
         factors: &[Factor],
-        browser: &str,
+        browser_cookie: &str,
         record: &MfaRecord,
     ) -> Self {
         Self {
@@ -136,12 +136,12 @@ impl PendingMfa {
                 .map(|factor| factor.id().to_owned())
                 .collect(),
             tries: 0,
-            browser: digest(browser),
+            browser: digest(browser_cookie),
             setup: None,
             challenge: String::new(),
             handle: record.handle.clone(),
             enrollment_code: None,
-            is_step_up: auth.earlier.is_some(),
+            is_step_up: auth.previous_session.is_some(),
             duo: None,
             deadline: None,
             authenticated_at: auth.authenticated_at,
@@ -302,14 +302,14 @@ pub(super) async fn take_mfa_attempt(
             return None;
         }
         let mut input = cookies::values(context.headers, ATTEMPT_COOKIE);
-        let browser = input.find(|value| digest(value) == pending.browser)?;
+        let browser_cookie = input.find(|value| digest(value) == pending.browser)?;
         check_revocation(
             context,
             &pending.user.name,
             login_start(context.sso, &pending),
         )
         .ok()?;
-        Some((browser.to_owned(), pending))
+        Some((browser_cookie.to_owned(), pending))
     }))
 }
 
@@ -351,7 +351,7 @@ pub(super) fn attempt_cookie_value(context: &RequestContext<'_>) -> String {
             .and_then(|created| u64::from_str_radix(created, 16).ok())
             .map(TicketTime::from_millis);
         let age = created.and_then(|created| now.checked_millis_since(created));
-        value.len() == ATTEMPT_DIGITS
+        value.len() == ATTEMPT_COOKIE_DIGITS
             && value.bytes().all(|digit| digit.is_ascii_hexdigit())
             && age.is_some_and(|age| u128::from(age) < ENROLLMENT_LIFETIME.as_millis())
     };
@@ -435,7 +435,7 @@ pub(super) async fn step_up_session(
 pub(super) fn login_from_attempt(
     sso: &Sso,
     pending: &PendingMfa,
-    earlier: Option<PreviousSession>,
+    previous_session: Option<PreviousSession>,
 ) -> Option<AuthenticatedLogin> {
     let options = LoginOptions {
         remember_me: pending.remember_me,
@@ -444,7 +444,7 @@ pub(super) fn login_from_attempt(
     let handler = sso.authn.find_handler_name(&pending.handler)?;
     Some(AuthenticatedLogin {
         is_account_checked: false,
-        earlier,
+        previous_session,
         authenticated_at: pending.authenticated_at,
         ..AuthenticatedLogin::new(
             pending.user.clone(),

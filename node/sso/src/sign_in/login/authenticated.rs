@@ -24,7 +24,7 @@ pub(super) struct AuthenticatedLogin {
     /// Whether the account was checked during this request.
     pub(super) is_account_checked: bool,
     /// In a step-up, the authentication of the existing session.
-    pub(super) earlier: Option<PreviousSession>,
+    pub(super) previous_session: Option<PreviousSession>,
     /// A page to display before the redirect to the service.
     pub(super) interstitial: Option<Interstitial>,
     pub(super) idp_requests: IdpRequests,
@@ -47,7 +47,7 @@ impl AuthenticatedLogin {
             options,
             start,
             is_account_checked: true,
-            earlier: None,
+            previous_session: None,
             interstitial: None,
             idp_requests: IdpRequests::default(),
             authenticated_at: None,
@@ -131,7 +131,7 @@ pub(super) fn login_from_session(
     };
     Some(AuthenticatedLogin {
         is_account_checked: false,
-        earlier: Some(session.to_previous()),
+        previous_session: Some(session.to_previous()),
         ..start_login(
             context,
             principal,

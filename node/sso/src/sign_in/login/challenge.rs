@@ -29,7 +29,7 @@ impl ChallengeParams {
             }
             deciders => deciders,
         };
-        let issued_at = tickets.date_now();
+        let issued_at = tickets.wall_now();
         Self {
             issued_at,
             deciders,

@@ -39,43 +39,48 @@ pub(super) async fn establish_session(
     request: &LoginRequest,
     auth: AuthenticatedLogin,
 ) -> Response {
-    let (handler, options, earlier) = (auth.handler, auth.options, auth.earlier);
-    let (principal, page) = (auth.principal, auth.interstitial);
-    let is_offered = || earlier.is_none() && offers_passkey(context, request, &principal);
-    let page = page.or_else(|| is_offered().then_some(PASSKEY_OFFER));
-    let earlier = earlier.or_else(|| earlier_upstream_login(&context.sso.tickets, &principal));
+    let (handler, options, previous_session) = (auth.handler, auth.options, auth.previous_session);
+    let (principal, interstitial) = (auth.principal, auth.interstitial);
+    let offers_passkey =
+        || previous_session.is_none() && offers_passkey(context, request, &principal);
+    let interstitial = interstitial.or_else(|| offers_passkey().then_some(PASSKEY_OFFER));
+    let previous_session =
+        previous_session.or_else(|| previous_upstream_login(&context.sso.tickets, &principal));
     // To the service, an interrupted login is still a new one, but it keeps its original
     // authentication time.
-    let is_own_login = earlier.is_none();
-    let earlier = earlier.or(auth.authenticated_at.map(earlier_without_session));
+    let is_own_login = previous_session.is_none();
+    let previous_session =
+        previous_session.or(auth.authenticated_at.map(sessionless_authentication));
     bind_verified_factor(context.sso, &principal);
     let target = request.target.as_ref();
     let lifetimes = target.map(|target| target.service.lifetimes);
-    let new = NewSession {
+    let new_session = NewSession {
         principal,
         handler,
         start: auth.start,
         is_account_checked: auth.is_account_checked,
         remember_me: options.remember_me,
         lifetimes: lifetimes.unwrap_or_default(),
-        earlier,
+        previous_session,
     };
     // A user who enrolled a factor right after the login also entered the password for this
     // service.
     let is_new = is_own_login || has_new_login(context, target).await;
-    let needs_consent = needs_consent(context, target, &new.principal).await;
-    let to = target.filter(|_| page.is_none() && !needs_consent && is_new == earlier.is_none());
-    let to = to.map(LoginTarget::destination);
+    let needs_consent = needs_consent(context, target, &new_session.principal).await;
+    let destination = target.filter(|_| {
+        interstitial.is_none() && !needs_consent && is_new == previous_session.is_none()
+    });
+    let destination = destination.map(LoginTarget::destination);
     let CreatedSession { session, ticket } =
-        match reuse_or_create_session(context, request, new, to).await {
+        match reuse_or_create_session(context, request, new_session, destination).await {
             Ok(created) => created,
             Err(denial) => return render_denial(context, request, &denial),
         };
     let allows_page = |target: &LoginTarget| {
         !request.flow.renew && accepts_session(context, &session, &target.service)
     };
-    let page = page.filter(|_| target.is_none_or(allows_page));
-    let mut response = match (target, page) {
+    let interstitial = interstitial.filter(|_| target.is_none_or(allows_page));
+    let mut response = match (target, interstitial) {
         (Some(_), Some(Interstitial::Password(notice))) => {
             let can_change = context.sso.authn.supports_password_change(handler);
             render_expiry_warning(context, request, notice, can_change)
@@ -84,7 +89,7 @@ pub(super) async fn establish_session(
         (Some(target), _) if needs_consent => redirect_to_prompt(context, request, target),
         (Some(target), _) => {
             let ticket_request = ServiceTicketRequest {
-                to: target.destination(),
+                destination: target.destination(),
                 session: &session,
                 from_new_login: is_new,
                 resumed: None,
@@ -93,7 +98,7 @@ pub(super) async fn establish_session(
         }
         (None, _) => render_logged_in(context, &session),
     };
-    let new_login = match target.filter(|_| (page.is_some() || needs_consent) && is_new) {
+    let new_login = match target.filter(|_| (interstitial.is_some() || needs_consent) && is_new) {
         Some(target) => new_login_cookie(context.sso, &session, target),
         None => clear_new_login_cookie(context.headers),
     };
@@ -138,14 +143,14 @@ fn bind_verified_factor(sso: &Sso, user: &User) {
 
 /// Returns the authentication at the external IdP that the session continues, unless the user
 /// has just authenticated there.
-fn earlier_upstream_login(tickets: &Tickets, user: &User) -> Option<PreviousSession> {
+fn previous_upstream_login(tickets: &Tickets, user: &User) -> Option<PreviousSession> {
     let upstream = user
         .login
         .upstream()
         .filter(|upstream| !upstream.is_fresh)?;
-    let age_ms = upstream
-        .authenticated_at
-        .map_or(0, |date| tickets.date_now().millis_since(date));
+    let age_ms = upstream.authenticated_at.map_or(0, |authenticated_at| {
+        tickets.wall_now().millis_since(authenticated_at)
+    });
     Some(PreviousSession {
         authenticated_at: tickets.now().saturating_sub(age_ms),
         hard_expiry: TicketTime::MAX,
@@ -160,22 +165,22 @@ fn earlier_upstream_login(tickets: &Tickets, user: &User) -> Option<PreviousSess
 async fn reuse_or_create_session(
     context: &RequestContext<'_>,
     request: &LoginRequest,
-    mut new: NewSession,
-    to: Option<TicketDestination<'_>>,
+    mut new_session: NewSession,
+    destination: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, Denial> {
     let tickets = &context.sso.tickets;
     let cookie = context.read_session_cookie();
-    let (current, can_reuse) = find_replaceable_session(context, &cookie, &new.principal)
+    let (current, can_reuse) = find_replaceable_session(context, &cookie, &new_session.principal)
         .await
         .unzip();
     let same_user = current
         .as_ref()
-        .filter(|old| old.tgt.principal.is_same_account(&new.principal));
+        .filter(|old| old.tgt.principal.is_same_account(&new_session.principal));
     let family =
-        same_user.and_then(|old| family_to_join(&context.sso.tickets, old, &new.principal));
+        same_user.and_then(|old| family_to_join(&context.sso.tickets, old, &new_session.principal));
     let is_successor = same_user.is_some_and(|old| old.tgt.principal.login.family.is_some());
-    new.principal.login.family = family.clone().filter(|_| is_successor);
-    let remember_me = tickets.policy().session_lifetime(new.remember_me).1;
+    new_session.principal.login.family = family.clone().filter(|_| is_successor);
+    let remember_me = tickets.policy().session_lifetime(new_session.remember_me).1;
     let target = request.target.as_ref();
     let is_accepted =
         |session| target.is_none_or(|target| accepts_session(context, session, &target.service));
@@ -183,10 +188,10 @@ async fn reuse_or_create_session(
         && can_reuse == Some(true)
         && !request.flow.renew
         && is_accepted(session)
-        && session.tgt.principal == new.principal
+        && session.tgt.principal == new_session.principal
         && session.tgt.remember_me == remember_me
         && session.has_half_lifetime_left(tickets.now())
-        && !(new.principal.login.has_verified_factor()
+        && !(new_session.principal.login.has_verified_factor()
             && tickets.now() > session.created + MAX_LOGIN_AGE_MS)
     {
         return Ok(CreatedSession {
@@ -194,8 +199,8 @@ async fn reuse_or_create_session(
             ticket: None,
         });
     }
-    new.principal.login.family = family;
-    let created = create_session(context, new, current.as_ref(), to).await?;
+    new_session.principal.login.family = family;
+    let created = create_session(context, new_session, current.as_ref(), destination).await?;
     if let Some(old) = current {
         replace_session(context, old, &created.session).await;
     }
@@ -210,16 +215,16 @@ async fn find_replaceable_session(
     cookie: &SessionCookie,
     user: &User,
 ) -> Option<(Session, bool)> {
-    let is_bound_here = matches!(cookie, SessionCookie::Session { .. });
-    let (old, is_live) = match gate::look_up(context, cookie.id_for_logout()?).await {
+    let pin_matches = matches!(cookie, SessionCookie::Session { .. });
+    let (old, is_live) = match gate::find_login_session(context, cookie.id_for_logout()?).await {
         SessionLookup::Live(old) => (*old, true),
         SessionLookup::Idle(old) => (*old, false),
         SessionLookup::Ended | SessionLookup::NotFound | SessionLookup::Undecided => {
             return None;
         }
     };
-    (is_bound_here || old.tgt.principal.is_same_account(user))
-        .then_some((old, is_live && is_bound_here))
+    (pin_matches || old.tgt.principal.is_same_account(user))
+        .then_some((old, is_live && pin_matches))
 }
 
 /// Returns the session family through which the tokens of `old` stay valid in the user's next
@@ -235,10 +240,17 @@ fn family_to_join(tickets: &Tickets, old: &Session, user: &User) -> Option<Strin
 
 /// Ends the browser's old session. For the same user, the new session inherits the visited
 /// services. Otherwise they get their logout requests now.
-async fn replace_session(context: &RequestContext<'_>, old: Session, new: &Session) {
+async fn replace_session(
+    context: &RequestContext<'_>,
+    old_session: Session,
+    new_session: &Session,
+) {
     let tickets = &context.sso.tickets;
-    let is_same_user = old.tgt.principal.is_same_account(&new.tgt.principal);
-    let (mut visited, missing) = match tickets.replace_session(&old.id).await {
+    let is_same_user = old_session
+        .tgt
+        .principal
+        .is_same_account(&new_session.tgt.principal);
+    let (mut visited, unacknowledged) = match tickets.replace_session(&old_session.id).await {
         Ok(replaced) => replaced,
         Err(error) => {
             // Log reference: tickets/session-limit | The node is temporarily unable to serve | None, or run
@@ -247,8 +259,8 @@ async fn replace_session(context: &RequestContext<'_>, old: Session, new: &Sessi
             return;
         }
     };
-    let owner = &old.tgt.principal.name;
-    let message = format!("{} replaced by a newer session", old.id.masked());
+    let owner = &old_session.tgt.principal.name;
+    let message = format!("{} replaced by a newer session", old_session.id.masked());
     context.audit(
         AuditAction::TicketGrantingTicketDestroyed,
         Some(owner.as_str()),
@@ -258,10 +270,13 @@ async fn replace_session(context: &RequestContext<'_>, old: Session, new: &Sessi
         for (key, visit) in &mut visited {
             let service = context.sso.services.find_visited(*key, visit);
             if service.is_some_and(|service| service.saml.is_some() || service.oidc.is_some()) {
-                record_original_session(visit, &old.key());
+                record_original_session(visit, &old_session.key());
             }
         }
-        if let Err(error) = tickets.transfer_visits(&old, new, visited).await {
+        if let Err(error) = tickets
+            .transfer_visits(&old_session, new_session, visited)
+            .await
+        {
             // Log reference: tickets/slo-peer
             tracing::warn!(%error, "signing out will not reach all applications");
         }
@@ -269,14 +284,14 @@ async fn replace_session(context: &RequestContext<'_>, old: Session, new: &Sessi
     }
     context.sso.slo.notify(SessionEnd {
         visited,
-        partial: missing > 0,
-        principal: Some(old.tgt.principal.clone()),
-        ..session_end(context.client, &old.id, SessionEndReason::Replaced)
+        partial: unacknowledged > 0,
+        principal: Some(old_session.tgt.principal.clone()),
+        ..session_end(context.client, &old_session.id, SessionEndReason::Replaced)
     });
 }
 
 /// Describes an earlier authentication that has no session to limit its lifetime.
-fn earlier_without_session(authenticated_at: TicketTime) -> PreviousSession {
+fn sessionless_authentication(authenticated_at: TicketTime) -> PreviousSession {
     PreviousSession {
         authenticated_at,
         hard_expiry: TicketTime::MAX,
@@ -298,9 +313,12 @@ async fn grant_after_login(
         return render_denial(context, request, &denial);
     }
     let result = match first_ticket {
-        Some(result) => {
-            take_first_ticket(context, ticket_request.session, ticket_request.to, result)
-        }
+        Some(result) => take_first_ticket(
+            context,
+            ticket_request.session,
+            ticket_request.destination,
+            result,
+        ),
         None => issue_service_ticket(context, ticket_request).await,
     };
     match result {

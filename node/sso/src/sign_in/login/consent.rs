@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::consents::{CONSENT_FEATURE, ConsentRequest, strip_notice_prefix};
-use crate::sign_in::gate::identify;
+use crate::sign_in::gate::resolve_account_id;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginTarget;
 use castor_audit::AuditAction;
@@ -36,7 +36,7 @@ pub(super) async fn missing_consent(
     let has_consent = match &context.sso.consents {
         Some(consents) if !request.force_prompt => {
             let account = async {
-                let result = timeout(CONSENT_TIMEOUT, identify(context.sso, user)).await;
+                let result = timeout(CONSENT_TIMEOUT, resolve_account_id(context.sso, user)).await;
                 result.unwrap_or(AccountId::Unknown)
             };
             Box::pin(consents.covers(user, &request, account)).await
@@ -69,7 +69,7 @@ pub(super) async fn record_consent(
     let Some(consents) = context.sso.consents.clone() else {
         return;
     };
-    let consent = request.to_consent(context.sso.tickets.date_now());
+    let consent = request.to_consent(context.sso.tickets.wall_now());
     let (user_name, authn) = (user_name.to_owned(), context.sso.authn.clone());
     let id = user.login.account_id.id().map(str::to_owned);
     let task = tokio::spawn(async move {

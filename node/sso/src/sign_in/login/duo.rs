@@ -36,7 +36,7 @@ pub(super) struct DuoLogin<'a> {
     pub(super) pending: PendingMfa,
     pub(super) record: &'a MfaRecord,
     /// The session to which the factor is added.
-    pub(super) earlier: Option<PreviousSession>,
+    pub(super) previous_session: Option<PreviousSession>,
 }
 
 pub(super) async fn check_duo_health(api: &DuoApi<'_>) -> Result<(), DuoError> {
@@ -94,10 +94,11 @@ pub(super) async fn render_duo_redirect(
 pub(super) fn may_skip_duo(context: &RequestContext<'_>, login: &DuoLogin<'_>) -> bool {
     let service = login.request.service();
     let missing = missing_factors(context, service, &login.pending.user.clone());
-    let has_other = context.client.authn_method.is_some() || login.record.can_satisfy(&missing);
+    let has_other_factor =
+        context.client.authn_method.is_some() || login.record.can_satisfy(&missing);
     duo_fails_open(&context.sso.config.load(), service)
         && missing.contains(&Factor::Duo)
-        && !(login.record.is_protected() && has_other)
+        && !(login.record.is_protected() && has_other_factor)
 }
 
 pub(super) async fn handle_duo_error(
@@ -168,11 +169,11 @@ pub(super) async fn render_duo_failure(
         reference: castor_audit::reference(&context.client.request_id),
         help: mfa_help_link(&context.sso.config.load()),
     });
-    let needs = CspOptions {
+    let csp = CspOptions {
         any_form_action: request.target.is_some(),
         ..CspOptions::default()
     };
-    let mut response = context.page(failure.status(), &Page::Duo(Box::new(page)), &needs);
+    let mut response = context.page(failure.status(), &Page::Duo(Box::new(page)), &csp);
     set_cookie(&mut response, cookie);
     response
 }

@@ -69,8 +69,8 @@ async fn complete_duo_login(
     {
         return response;
     }
-    let earlier = step_up_session(context, &request, &pending).await;
-    if pending.is_step_up && earlier.is_none() {
+    let previous_session = step_up_session(context, &request, &pending).await;
+    if pending.is_step_up && previous_session.is_none() {
         return render_login_form(context, &request, None, "");
     }
     let (factors, record) = match load_mfa_record(context, &pending.user.name) {
@@ -85,13 +85,13 @@ async fn complete_duo_login(
         request: &request,
         pending,
         record: &record,
-        earlier,
+        previous_session,
     };
     let method = match verify_callback(&api, query, duo_state).await {
         Ok(method) => method,
         Err(error) => return handle_duo_error(context, login, &error).await,
     };
-    let Some(mut auth) = login_from_attempt(context.sso, &login.pending, earlier) else {
+    let Some(mut auth) = login_from_attempt(context.sso, &login.pending, previous_session) else {
         return render_login_form(context, &request, Some(LoginFailure::Expired), "");
     };
     let message = format!("{} as {}: {method}", Factor::Duo.id(), duo_state.user);
@@ -103,7 +103,7 @@ async fn complete_duo_login(
     count_duo(context.sso, DuoOutcome::Allowed);
     auth.principal
         .login
-        .set_duo(&config.factors.duo.id, DuoConfig::ID);
+        .set_duo_factor(&config.factors.duo.id, DuoConfig::ID);
     complete_login(context, &request, auth).await
 }
 

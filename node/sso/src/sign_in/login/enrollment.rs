@@ -12,7 +12,7 @@ use crate::factors::kinds::EnrollFn;
 use crate::factors::{CodeVerification, MfaManager, MfaRecord};
 use crate::mail::MfaEvent;
 use crate::sign_in::factor_mail::notify_user;
-use crate::sign_in::gate::identify;
+use crate::sign_in::gate::resolve_account_id;
 use crate::sign_in::request::RequestContext;
 use castor_audit::AuditAction;
 use castor_cluster::tickets::Tickets;
@@ -24,7 +24,7 @@ use castor_user::UserName;
 /// Derives a TOTP secret and recovery codes. `browser_cookie` is the value of the attempt cookie.
 pub(super) fn derive_enrollment_secrets(
     tickets: &Tickets,
-    browser: &str,
+    browser_cookie: &str,
     user: &UserName,
     record: &MfaRecord,
 ) -> (String, Vec<String>) {
@@ -36,7 +36,7 @@ pub(super) fn derive_enrollment_secrets(
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 first second factor v1");
     hasher.update(ring.current().subkey(KeyPurpose::LoginFlow));
     for part in [
-        browser.as_bytes(),
+        browser_cookie.as_bytes(),
         user.as_str().as_bytes(),
         &enrollment_code,
     ] {
@@ -60,18 +60,18 @@ pub(super) async fn enroll_first_factor(
     context: &RequestContext<'_>,
     factors: &MfaManager,
     pending: &PendingMfa,
-    recovery: &[String],
+    recovery_codes: &[String],
     factor: Factor,
     enroll: EnrollFn,
 ) -> CodeVerification {
     let user_name = &pending.user.name;
-    let codes: Vec<RecoveryCode> = recovery
+    let codes: Vec<RecoveryCode> = recovery_codes
         .iter()
         .filter_map(|code| RecoveryCode::parse(code))
         .collect();
     let key = factors.recovery_key(user_name);
     let hashes: Vec<_> = codes.iter().map(|code| code.hash(&key)).collect();
-    let account = identify(context.sso, &pending.user).await;
+    let account = resolve_account_id(context.sso, &pending.user).await;
     let change = |record: &mut MfaRecord| {
         // A previous attempt may have been stored although it reported an error.
         let is_done = !hashes.is_empty() && record.recovery == hashes;

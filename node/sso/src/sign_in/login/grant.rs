@@ -41,7 +41,7 @@ pub(super) async fn grant_ticket(
     progress: Option<&InterruptProgress>,
 ) -> Response {
     let ticket_request = ServiceTicketRequest {
-        to: target.destination(),
+        destination: target.destination(),
         session,
         from_new_login,
         resumed: progress.map(|progress| &progress.resumed),
@@ -88,9 +88,10 @@ async fn handle_ticket_hook_stop<'a>(
         let Some(mut auth) = login_from_session(context, ticket_request.session) else {
             return render_login_form(context, request, None, "");
         };
-        auth.principal
-            .login
-            .set_hook_passed(HookScope::Service(ticket_request.to.service.id), true);
+        auth.principal.login.set_hook_passed(
+            HookScope::Service(ticket_request.destination.service.id),
+            true,
+        );
         return continue_after_first_factor(context, request, auth).await;
     }
     let waiting = InterruptedStep::Ticket {

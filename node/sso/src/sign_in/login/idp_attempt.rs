@@ -124,7 +124,7 @@ pub(super) async fn prepare_idp_request(
 /// Returns the client address, unless it is configured as shared by many users.
 pub(super) fn unshared_client_address(context: &RequestContext<'_>) -> Option<std::net::IpAddr> {
     let shared = &context.sso.config.load().authn.throttle.shared_addresses;
-    let address = context.client.client.address;
+    let address = context.client.remote.address;
     address.filter(|address| !shared.iter().any(|network| network.contains(*address)))
 }
 
@@ -186,7 +186,7 @@ pub(super) async fn await_first_click(
     let id = tokio::time::timeout(DOUBLE_CLICK_TIMEOUT, poll)
         .await
         .ok()?;
-    match gate::look_up(context, &id).await {
+    match gate::find_login_session(context, &id).await {
         SessionLookup::Live(session)
             if tickets.now() <= session.created + DOUBLE_CLICK_MAX_AGE_MS =>
         {

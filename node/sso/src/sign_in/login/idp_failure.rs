@@ -90,7 +90,7 @@ fn record_failure(
     reason: RefusalReason,
 ) {
     let upstreams = &context.sso.upstreams;
-    upstreams.record_login_result(provider, Some(failure), context.date());
+    upstreams.record_login_result(provider, Some(failure), context.wall_now());
     let message = format!("{}: {}", provider.name(), failure.detail);
     let details = RefusalDetails::new(reason, request.service_address()).with_detail(&message);
     context.audit_refusal(

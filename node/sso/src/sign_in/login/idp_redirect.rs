@@ -96,7 +96,7 @@ pub(super) async fn recheck_upstream_login(
         ..UpstreamRequest::default()
     };
     let attempt = UpstreamAttempt::with_request(authn_request, auth.idp_requests.factor);
-    let now = context.sso.tickets.date_now();
+    let now = context.sso.tickets.wall_now();
     let age = login.authenticated_at.map(|date| now.millis_since(date));
     let follow_up = required_follow_up(context, &provider, request, &attempt, auth, age, false);
     send_follow_up(context, &provider, request, &attempt, follow_up).await
@@ -177,7 +177,7 @@ pub(super) async fn redirect_to_idp(
     }
     attempt.request.force |= requires_fresh_login(&context.sso.tickets, request, provider);
     attempt.request.secret = hex::encode(context.sso.rng.bytes::<32>());
-    attempt.request.started_at = context.sso.tickets.date_now();
+    attempt.request.started_at = context.sso.tickets.wall_now();
     attempt.provider = provider.name().to_owned();
     attempt.flow = seal_flow(context.sso, &request.flow).unwrap_or_default();
     attempt.locale = context

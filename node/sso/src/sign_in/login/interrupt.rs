@@ -92,7 +92,7 @@ pub(super) async fn handle_hook_stop(
     context: &RequestContext<'_>,
     request: &LoginRequest,
     stop: &HookStop,
-    waiting: InterruptedStep,
+    step: InterruptedStep,
     previous: Option<&InterruptProgress>,
 ) -> Response {
     if context.notes().is_deferred() {
@@ -110,7 +110,7 @@ pub(super) async fn handle_hook_stop(
                 context.sso.tickets.now() + INTERRUPT_LIFETIME_MS,
                 |previous| previous.deadline,
             );
-            render_interrupt(context, request, page, waiting, deadline).await
+            render_interrupt(context, request, page, step, deadline).await
         }
         (_, None) => render_hook_error(context, stop),
     }
@@ -121,7 +121,7 @@ async fn render_interrupt(
     context: &RequestContext<'_>,
     request: &LoginRequest,
     page: &Interrupt,
-    waiting: InterruptedStep,
+    step: InterruptedStep,
     deadline: TicketTime,
 ) -> Response {
     let Some(execution) = seal_flow(context.sso, &request.flow) else {
@@ -131,7 +131,7 @@ async fn render_interrupt(
     let is_valid = |value: &&str| {
         value.len() == COOKIE_DIGITS && value.bytes().all(|digit| digit.is_ascii_hexdigit())
     };
-    let browser = cookies::values(context.headers, COOKIE)
+    let browser_cookie = cookies::values(context.headers, COOKIE)
         .find(is_valid)
         .map_or_else(|| hex::encode(context.sso.rng.bytes::<16>()), str::to_owned);
     let resumed = ResumedInterrupt {
@@ -140,15 +140,15 @@ async fn render_interrupt(
     };
     let pending = PendingInterrupt {
         execution,
-        browser: digest(&browser),
+        browser: digest(&browser_cookie),
         progress: InterruptProgress { resumed, deadline },
-        waiting,
+        waiting: step,
     };
     let id = match store_interrupt(context.sso, &pending).await {
         Ok(id) => id,
         Err(error) => return render_ticket_error(context, error),
     };
-    let proof = origin_proof_cookie(context.headers, &pending.execution, None);
+    let proof_cookie = origin_proof_cookie(context.headers, &pending.execution, None);
     let page = match page.kind {
         InterruptKind::Redirect => HookPage::Forward(with_parameter(
             &page.url,
@@ -169,15 +169,15 @@ async fn render_interrupt(
                 .collect(),
         }),
     };
-    let needs = CspOptions {
+    let csp = CspOptions {
         any_form_action: request.target.is_some(),
         ..CspOptions::default()
     };
-    let mut response = context.page(StatusCode::OK, &Page::Hook(Box::new(page)), &needs);
-    set_cookie(&mut response, proof);
+    let mut response = context.page(StatusCode::OK, &Page::Hook(Box::new(page)), &csp);
+    set_cookie(&mut response, proof_cookie);
     set_cookie(
         &mut response,
-        cookies::host_cookie(COOKIE, &browser, Some(INTERRUPT_LIFETIME_MS / 1000)),
+        cookies::host_cookie(COOKIE, &browser_cookie, Some(INTERRUPT_LIFETIME_MS / 1000)),
     );
     response
 }
@@ -218,18 +218,18 @@ pub(super) async fn take_interrupt(
     context: &RequestContext<'_>,
     state_id: &str,
 ) -> Result<Option<PendingInterrupt>, TicketError> {
-    let browsers: Vec<String> = cookies::values(context.headers, COOKIE)
+    let cookie_digests: Vec<String> = cookies::values(context.headers, COOKIE)
         .map(digest)
         .collect();
     // A link checker has no cookie, and must not consume the state.
-    if browsers.is_empty() {
+    if cookie_digests.is_empty() {
         return Ok(None);
     }
     let tickets = &context.sso.tickets;
     let json = take_pending(context, PendingKind::Interrupt, state_id).await?;
     let pending = json.and_then(|json| serde_json::from_str::<PendingInterrupt>(&json).ok());
     Ok(pending.filter(|pending| {
-        browsers.contains(&pending.browser) && tickets.now() < pending.progress.deadline
+        cookie_digests.contains(&pending.browser) && tickets.now() < pending.progress.deadline
     }))
 }
 
@@ -254,7 +254,7 @@ pub(super) fn restore_login(
         principal.login.clear_factor();
     }
     let own_session = session.filter(|session| session.tgt.principal.is_same_account(&principal));
-    let earlier = if suspended.is_step_up {
+    let previous_session = if suspended.is_step_up {
         Some(own_session?.to_previous())
     } else {
         None
@@ -268,7 +268,7 @@ pub(super) fn restore_login(
         .unwrap_or(LoginStart::from_time(suspended.authenticated_at));
     Some(AuthenticatedLogin {
         is_account_checked: false,
-        earlier,
+        previous_session,
         interstitial: suspended.interstitial,
         idp_requests: suspended.idp_requests,
         authenticated_at: Some(suspended.authenticated_at),
@@ -299,7 +299,7 @@ pub(super) fn suspend_login(
         handler: auth.handler.to_owned(),
         remember_me: auth.options.remember_me,
         warn: auth.options.warn,
-        is_step_up: auth.earlier.is_some(),
+        is_step_up: auth.previous_session.is_some(),
         interstitial: auth.interstitial,
         idp_requests: auth.idp_requests,
         authenticated_at: auth.authenticated_at.unwrap_or(now),

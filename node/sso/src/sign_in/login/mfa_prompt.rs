@@ -62,7 +62,7 @@ pub(super) async fn prompt_or_enroll(
     mut pending: PendingMfa,
     record: &MfaRecord,
     required: &[Factor],
-    binding: &str,
+    browser_cookie: &str,
 ) -> Response {
     let enrolled = record.factors();
     if !enrolled.iter().any(|factor| required.contains(factor)) {
@@ -89,7 +89,7 @@ pub(super) async fn prompt_or_enroll(
             }
             pending.setup = Some(derive_enrollment_secrets(
                 &context.sso.tickets,
-                binding,
+                browser_cookie,
                 &pending.user.name,
                 record,
             ));
@@ -103,7 +103,7 @@ pub(super) async fn prompt_or_enroll(
         },
     );
     let mut response = render_mfa_prompt(context, request, pending, record, None).await;
-    set_cookie(&mut response, attempt_cookie(binding));
+    set_cookie(&mut response, attempt_cookie(browser_cookie));
     response
 }
 
@@ -210,12 +210,14 @@ pub(super) async fn render_mfa_prompt(
         service: target.map(|target| target.service.name.clone()),
         views,
         // Recovery codes replace TOTP codes, so they are offered only where TOTP is accepted.
-        recovery: pending.accepts(Factor::Totp) && setup.is_none() && !record.recovery.is_empty(),
+        has_recovery_codes: pending.accepts(Factor::Totp)
+            && setup.is_none()
+            && !record.recovery.is_empty(),
         has_bypass_code: pending.accepts(Factor::Totp)
             && setup.is_none()
             && has_bypass_code(context.sso, record),
         needs_enrollment_code: setup.is_none() && record.enrollment_code.is_some(),
-        enrollment_code_expired: record.is_enrollment_code_expired(context.sso.tickets.date_now()),
+        enrollment_code_expired: record.is_enrollment_code_expired(context.sso.tickets.wall_now()),
         remember_days: trusted_browser_days(&context.sso.config.load(), request),
         setup: setup.map(|(_, recovery)| NewRecoveryCodes(recovery)),
         can_skip,
@@ -229,13 +231,13 @@ pub(super) async fn render_mfa_prompt(
         Some((FactorFailure::Throttled(_), _)) => StatusCode::TOO_MANY_REQUESTS,
         Some(_) => StatusCode::UNAUTHORIZED,
     };
-    let needs = CspOptions {
+    let csp = CspOptions {
         any_form_action: request.target.is_some(),
         script: true,
         ..CspOptions::default()
     };
     let cookie = origin_proof_cookie(context.headers, &page.execution, None);
-    let mut response = context.page(status, &Page::Factor(Box::new(page)), &needs);
+    let mut response = context.page(status, &Page::Factor(Box::new(page)), &csp);
     set_cookie(&mut response, cookie);
     response
 }

@@ -53,26 +53,26 @@ struct VerifiedFactor<'a> {
     factor: Factor,
     /// Set if the browser is to be trusted.
     remember: Option<&'a MfaManager>,
-    earlier: Option<PreviousSession>,
+    previous_session: Option<PreviousSession>,
     interstitial: Option<Interstitial>,
     /// Set if a bypass code was used in place of the factor.
     bypass_expiry: Option<WallMs>,
 }
 
-pub(super) async fn accept_mfa_form(
+pub(super) async fn handle_mfa_form(
     context: &RequestContext<'_>,
     request: &LoginRequest,
     form: MfaForm,
 ) -> Response {
-    let (browser, mut pending) = match take_mfa_attempt(context, &form.attempt).await {
+    let (browser_cookie, mut pending) = match take_mfa_attempt(context, &form.attempt).await {
         Ok(Some(attempt)) => attempt,
         Ok(None) => return handle_missing_attempt(context, request).await,
         Err(error) => return render_ticket_error(context, error),
     };
     // Any earlier Duo state became invalid when its ticket was consumed.
     pending.duo = None;
-    let earlier = step_up_session(context, request, &pending).await;
-    if pending.is_step_up && earlier.is_none() {
+    let previous_session = step_up_session(context, request, &pending).await;
+    if pending.is_step_up && previous_session.is_none() {
         return render_login_form(context, request, None, "");
     }
     if pending.is_sealed && has_completed_mfa(context, request, &pending).await {
@@ -83,7 +83,15 @@ pub(super) async fn accept_mfa_form(
             render_login_form(context, request, Some(LoginFailure::Expired), "")
         });
     }
-    verify_mfa_form(context, request, form, pending, earlier, &browser).await
+    verify_mfa_form(
+        context,
+        request,
+        form,
+        pending,
+        previous_session,
+        &browser_cookie,
+    )
+    .await
 }
 
 /// Handles the form of a valid attempt. `browser` is the value of the attempt cookie.
@@ -92,8 +100,8 @@ async fn verify_mfa_form(
     request: &LoginRequest,
     form: MfaForm,
     mut pending: PendingMfa,
-    earlier: Option<PreviousSession>,
-    browser: &str,
+    previous_session: Option<PreviousSession>,
+    browser_cookie: &str,
 ) -> Response {
     let (factors, record) = match load_mfa_record(context, &pending.user.name) {
         Ok(loaded) => loaded,
@@ -105,14 +113,20 @@ async fn verify_mfa_form(
             request,
             pending,
             record: &record,
-            earlier,
+            previous_session,
         };
         return Box::pin(redirect_to_duo(context, login)).await;
     }
     // Recheck before enrolling a factor or consuming a recovery code.
     let (user, start) = (pending.user.clone(), login_start(context.sso, &pending));
-    if let Err(denial) =
-        recheck_account(context, &user, &pending.handler, start, earlier.is_some()).await
+    if let Err(denial) = recheck_account(
+        context,
+        &user,
+        &pending.handler,
+        start,
+        previous_session.is_some(),
+    )
+    .await
     {
         return render_denial(context, request, &denial);
     }
@@ -132,7 +146,7 @@ async fn verify_mfa_form(
                 factor,
                 // *Security*: a trusted browser would outlast the bypass code.
                 remember: (form.remember && bypass_expiry.is_none()).then_some(&factors),
-                earlier,
+                previous_session,
                 interstitial: recovery_code_notice(context.sso, request, &factors, &record, &form),
                 bypass_expiry,
             };
@@ -141,7 +155,7 @@ async fn verify_mfa_form(
         CodeVerification::EnrollmentCode => {
             pending.setup = Some(derive_enrollment_secrets(
                 &context.sso.tickets,
-                browser,
+                browser_cookie,
                 &pending.user.name,
                 &record,
             ));
@@ -235,13 +249,13 @@ async fn verify_factor(
         name: "",
         attempt_id: &form.attempt,
     };
-    if let Some((_, recovery)) = &pending.setup {
+    if let Some((_, recovery_codes)) = &pending.setup {
         return match kind
             .verify_enrollment(factors, &factor_context, response)
             .await
         {
             Ok(enroll) => {
-                enroll_first_factor(context, factors, pending, recovery, factor, enroll).await
+                enroll_first_factor(context, factors, pending, recovery_codes, factor, enroll).await
             }
             Err(EnrollmentError::Rejected(failure)) => failure,
             Err(EnrollmentError::Webauthn(error)) => {
@@ -284,7 +298,8 @@ async fn complete_mfa(
     pending: PendingMfa,
     verified: VerifiedFactor<'_>,
 ) -> Response {
-    let Some(mut auth) = login_from_attempt(context.sso, &pending, verified.earlier) else {
+    let Some(mut auth) = login_from_attempt(context.sso, &pending, verified.previous_session)
+    else {
         return render_login_form(context, request, Some(LoginFailure::Expired), "");
     };
     let method = match verified.bypass_expiry {

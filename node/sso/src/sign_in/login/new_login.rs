@@ -19,10 +19,10 @@ use castor_cluster::tickets::Session;
 use castor_web::cookies;
 
 const COOKIE: &str = "__Host-CASNEWLOGIN";
-const CONTEXT: &[u8] = b"new login";
+const SEALING_CONTEXT: &[u8] = b"new login";
 
 /// Hashes the session and the service to a fixed length.
-fn binding(session: &Session, target: &LoginTarget) -> [u8; 32] {
+fn binding_digest(session: &Session, target: &LoginTarget) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&session.key().0);
     hasher.update(target.address.as_bytes());
@@ -38,12 +38,18 @@ pub(super) fn new_login_cookie(
     let tickets = &sso.tickets;
     let plaintext = [
         &tickets.now().as_millis().to_be_bytes()[..],
-        &binding(session, target),
+        &binding_digest(session, target),
     ]
     .concat();
     let (ring, nonce) = (tickets.keyring(), sso.nonce());
-    let sealed =
-        SealedValue::seal(&ring, KeyPurpose::LoginFlow, CONTEXT, nonce, &plaintext).ok()?;
+    let sealed = SealedValue::seal(
+        &ring,
+        KeyPurpose::LoginFlow,
+        SEALING_CONTEXT,
+        nonce,
+        &plaintext,
+    )
+    .ok()?;
     cookies::host_cookie(COOKIE, &sealed.to_text(), Some(MAX_LOGIN_AGE_MS / 1000))
 }
 
@@ -57,13 +63,13 @@ pub(super) fn is_new_login(
     let tickets = &context.sso.tickets;
     let is_valid = |value: &str| {
         let sealed = SealedValue::from_text(value).ok()?;
-        let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, CONTEXT);
+        let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, SEALING_CONTEXT);
         let plaintext = opened.ok()?.plaintext;
         let (created, sealed_binding) = plaintext.split_first_chunk()?;
         let age = tickets
             .now()
             .millis_since(TicketTime::from_millis(u64::from_be_bytes(*created)));
-        Some(sealed_binding == binding(session, target) && age <= MAX_LOGIN_AGE_MS)
+        Some(sealed_binding == binding_digest(session, target) && age <= MAX_LOGIN_AGE_MS)
     };
     let mut values = cookies::values(context.headers, COOKIE);
     values.any(|value| is_valid(value).unwrap_or_default())

@@ -7,7 +7,7 @@ use super::methods::{OFFERED_COOKIE, offers_password, passkey_view, provider_lin
 use super::request::{LoginRequest, form_action, seal_flow};
 use super::session::offers_warn;
 use crate::sign_in::Sso;
-use crate::sign_in::credentials::account_state;
+use crate::sign_in::credentials::to_account_problem;
 use crate::sign_in::gate::{Denial, HookStop};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::LoginTarget;
@@ -85,7 +85,7 @@ pub(super) fn render_login_form(
 
 fn login_notice(sso: &Sso) -> Vec<(String, String)> {
     let notice = &sso.config.load().web.notice;
-    notice.active_texts(sso.tickets.date_now())
+    notice.active_texts(sso.tickets.wall_now())
 }
 
 pub(super) fn render_logged_in(context: &RequestContext<'_>, session: &Session) -> Response {
@@ -186,7 +186,7 @@ pub(super) fn render_denial(
         (Denial::AccountEnded(rejection), _) => render_login_form(
             context,
             request,
-            Some(LoginFailure::Account(account_state(*rejection))),
+            Some(LoginFailure::Account(to_account_problem(*rejection))),
             "",
         ),
         (Denial::OtherOwner | Denial::LoginRevoked, _) => {

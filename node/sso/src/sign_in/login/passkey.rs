@@ -16,7 +16,7 @@ use super::single_sign_on::reuse_concurrent_session;
 use super::steps::continue_after_first_factor;
 use crate::factors::kinds::key::relying_party;
 use crate::factors::{CodeVerification, MfaManager, MfaRecord, quorum_override};
-use crate::sign_in::credentials::{account_state, audit_reason};
+use crate::sign_in::credentials::{audit_reason, to_account_problem};
 use crate::sign_in::gate::{fit_into_session, to_principal};
 use crate::sign_in::request::{RequestContext, set_retry_after};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
@@ -152,7 +152,7 @@ async fn authenticate_passkey(
     let expiry = issued_at.saturating_add(MAX_VALUE_LIFETIME_MS);
     // The client supplies `issued_at`, and a time in the future would keep the claim in memory for
     // longer.
-    let now = context.sso.tickets.date_now();
+    let now = context.sso.tickets.wall_now();
     if now >= expiry || issued_at > now + MAX_CLOCK_SKEW_MS {
         return Err(PasskeyDenial::new(
             LoginFailure::Expired,
@@ -193,23 +193,24 @@ async fn consume_challenge(
     params: ChallengeParams,
     challenge: &Challenge,
 ) -> Result<(MfaRecord, bool), PasskeyDenial> {
-    let current = factors
+    let current_deciders = factors
         .quorum_override()
         .deciders_for_challenge(params.issued_at);
-    let (deciders, is_without_quorum) = match (params.deciders, current) {
+    let (deciders, is_without_quorum) = match (params.deciders, current_deciders) {
         // The quorum was lost after the page was shown.
         (AcceptorSet::Voters, reachable @ AcceptorSet::Members(_)) => (reachable, true),
         (original, _) => (original, false),
     };
-    let span = (
+    let validity = (
         params.issued_at,
         params.issued_at.saturating_add(MAX_VALUE_LIFETIME_MS),
     );
-    let claim =
-        context
-            .sso
-            .tickets
-            .use_value_once(challenge, span, &context.client.request_id, &deciders);
+    let claim = context.sso.tickets.use_value_once(
+        challenge,
+        validity,
+        &context.client.request_id,
+        &deciders,
+    );
     let (claim, record) = tokio::join!(claim, factors.load_from_quorum(user));
     match (claim, record) {
         (SingleUseOutcome::Rejected, _) => Err(PasskeyDenial::new(
@@ -244,7 +245,7 @@ async fn verify_passkey_assertion(
     let attempt = context
         .sso
         .throttle
-        .begin_login_attempt(&key, context.client.client.address);
+        .begin_login_attempt(&key, context.client.remote.address);
     let attempt = attempt.map_err(|Throttled { seconds, .. }| {
         PasskeyDenial::new(
             LoginFailure::Throttled { seconds },
@@ -297,8 +298,8 @@ async fn check_passkey_owner(
             message,
         ));
     }
-    let admission = context.sso.authn.check_by_id(&record.user, &record.owner);
-    let account = match admission.await {
+    let account_check = context.sso.authn.check_by_id(&record.user, &record.owner);
+    let account = match account_check.await {
         AccountCheck::Allowed(account) => *account,
         AccountCheck::Denied(AuthnRejection::UnknownUser) => {
             return Err(PasskeyDenial::unknown(
@@ -306,7 +307,7 @@ async fn check_passkey_owner(
             ));
         }
         AccountCheck::Denied(rejection) => {
-            let failure = LoginFailure::Account(account_state(rejection));
+            let failure = LoginFailure::Account(to_account_problem(rejection));
             let (reason, message) = (audit_reason(rejection), rejection.as_str());
             return Err(PasskeyDenial::new(failure, reason, message));
         }
@@ -370,7 +371,7 @@ async fn complete_passkey_login(
     account: ActiveAccount,
     options: LoginOptions,
 ) -> Response {
-    let (handler, notice) = (account.handler, account.details.expiry_warning);
+    let (handler, expiry_warning) = (account.handler, account.details.expiry_warning);
     let mut principal = to_principal(account);
     fit_into_session(context.sso, &mut principal);
     context.sso.throttle.remember_name(principal.name.as_str());
@@ -385,7 +386,7 @@ async fn complete_passkey_login(
         .login
         .set_factor(Factor::SecurityKey.id(), FactorProof::Presented);
     let auth = AuthenticatedLogin {
-        interstitial: notice.map(Interstitial::Password),
+        interstitial: expiry_warning.map(Interstitial::Password),
         ..start_login(context, principal, handler, options)
     };
     continue_after_first_factor(context, request, auth).await

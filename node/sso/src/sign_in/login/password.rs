@@ -58,7 +58,7 @@ pub(super) fn render_password_form(
         state,
         failure,
     };
-    let needs = CspOptions {
+    let csp = CspOptions {
         any_form_action: request.target.is_some(),
         script: true,
         ..CspOptions::default()
@@ -69,7 +69,7 @@ pub(super) fn render_password_form(
         StatusCode::OK
     };
     let cookie = origin_proof_cookie(context.headers, &page.execution, None);
-    let mut response = context.page(status, &Page::NewPassword(Box::new(page)), &needs);
+    let mut response = context.page(status, &Page::NewPassword(Box::new(page)), &csp);
     set_cookie(&mut response, cookie);
     response
 }
@@ -98,7 +98,7 @@ pub(super) async fn accept_password_change(
     context: &RequestContext<'_>,
     request: &LoginRequest,
     username: &str,
-    old: &str,
+    old_password: &str,
     form: &NewPasswordForm,
     options: LoginOptions,
 ) -> Response {
@@ -109,7 +109,9 @@ pub(super) async fn accept_password_change(
     }
     if is_form_revoked(context.sso, username, &form.execution) {
         // *Security*: the revocation is revealed only after a correct password.
-        return match verify_credentials(context, username, old, request.service_address()).await {
+        return match verify_credentials(context, username, old_password, request.service_address())
+            .await
+        {
             CredentialResult::Accepted { .. } | CredentialResult::AccountUnusable { .. } => {
                 render_login_form(context, request, Some(LoginFailure::Expired), username)
             }
@@ -122,7 +124,7 @@ pub(super) async fn accept_password_change(
             CredentialResult::Unavailable => context.error(ErrorPageKind::Busy),
         };
     }
-    let outcome = match change_password(context, username, old, &form.new).await {
+    let outcome = match change_password(context, username, old_password, &form.new).await {
         Ok(outcome) => outcome,
         Err(throttled) => return refuse_throttled(context, request, username, &throttled),
     };

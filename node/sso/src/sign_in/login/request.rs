@@ -8,7 +8,7 @@ use castor_proto::fields::Fields;
 use crate::sign_in::Sso;
 use crate::sign_in::gate::requested_factors;
 use crate::sign_in::request::{ClientInfo, RequestContext};
-use crate::sign_in::target::{LoginRefusal, LoginTarget, check_open};
+use crate::sign_in::target::{LoginRefusal, LoginTarget, check_service_access};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::duo::DuoPolicy;
@@ -143,7 +143,7 @@ pub fn resolve_login_request(
         let requested = requested_factors(&context.sso.config.load(), id);
         Arc::make_mut(&mut target.service).factors.requested = requested;
     }
-    check_open(context, &target.address, &target.service)?;
+    check_service_access(context, &target.address, &target.service)?;
     flow.renew |= target.renew;
     Ok(LoginRequest {
         gateway: gateway && !flow.renew,

@@ -86,7 +86,7 @@ async fn resume_login(
     mut auth: AuthenticatedLogin,
     progress: InterruptProgress,
 ) -> Response {
-    let is_step_up = auth.earlier.is_some();
+    let is_step_up = auth.previous_session.is_some();
     if let Err(denial) = recheck_account(
         context,
         &auth.principal,

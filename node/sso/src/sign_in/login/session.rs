@@ -33,7 +33,7 @@ pub(super) async fn find_cookie_session(
         SessionCookie::Unusable if tickets.is_fully_connected() => Some(SessionLookup::Ended),
         // Nodes behind a partition may have sealed it with a newer key.
         SessionCookie::Unusable => Some(SessionLookup::NotFound),
-        SessionCookie::Session { id, .. } => Some(gate::look_up(context, id).await),
+        SessionCookie::Session { id, .. } => Some(gate::find_login_session(context, id).await),
         SessionCookie::PinMismatch { id } => {
             Some(tickets.find_session(id).await).filter(|found| *found == SessionLookup::Ended)
         }

@@ -32,13 +32,13 @@ pub async fn login_with_cookie(
         Some(SessionLookup::Live(session)) => (Some(session), false),
         Some(SessionLookup::Ended) => (None, true),
         Some(SessionLookup::NotFound | SessionLookup::Undecided)
-            if context.retry() == RetryMode::ByProxy =>
+            if context.retry_mode() == RetryMode::ByProxy =>
         {
             return context.error(ErrorPageKind::NotReady);
         }
         // An unreachable node may have seen a more recent use of the session.
         Some(SessionLookup::Idle(_))
-            if context.retry() == RetryMode::ByProxy
+            if context.retry_mode() == RetryMode::ByProxy
                 && !context.sso.tickets.is_fully_connected() =>
         {
             return context.error(ErrorPageKind::NotReady);

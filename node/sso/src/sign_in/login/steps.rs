@@ -110,7 +110,7 @@ async fn require_second_factor(
         });
         auth.interstitial = auth
             .interstitial
-            .or(reminder.filter(|_| auth.earlier.is_none()));
+            .or(reminder.filter(|_| auth.previous_session.is_none()));
         return Ok(auth);
     }
     require_ownership(context, request, user_name.as_str(), ownership)?;
@@ -143,7 +143,7 @@ async fn start_mfa(
         Err(refusal) => return *refusal,
     };
     let binding = attempt_cookie_value(context);
-    let earlier = auth.earlier;
+    let previous_session = auth.previous_session;
     let mut pending = PendingMfa::new(auth, &required, &binding, record);
     pending.deadline = Some(context.sso.tickets.now() + pending.lifetime_ms(record));
     if pending.accepts(Factor::Duo) && !record.can_satisfy(&required) {
@@ -152,7 +152,7 @@ async fn start_mfa(
             request,
             pending,
             record,
-            earlier,
+            previous_session,
         };
         let mut response = Box::pin(redirect_to_duo(context, login)).await;
         set_cookie(&mut response, attempt_cookie(&binding));
@@ -191,7 +191,8 @@ async fn continue_without_duo(
     error: &DuoError,
 ) -> Response {
     let request = login.request;
-    let Some(mut auth) = login_from_attempt(context.sso, &login.pending, login.earlier) else {
+    let Some(mut auth) = login_from_attempt(context.sso, &login.pending, login.previous_session)
+    else {
         return render_login_form(context, request, Some(LoginFailure::Expired), "");
     };
     let principal = &mut auth.principal;

@@ -30,7 +30,7 @@ pub fn trusted_browser<'r>(
     context: &RequestContext<'_>,
     record: &'r MfaRecord,
 ) -> Option<&'r TrustedBrowser> {
-    let now = context.sso.tickets.date_now();
+    let now = context.sso.tickets.wall_now();
     let mut values = cookies::values(context.headers, BROWSER_COOKIE);
     let browser = values.find_map(|value| record.find_trusted_browser(&digest(value), now))?;
     let lifetime_ms = context.sso.config.load().factors.remember.as_millis();
@@ -53,7 +53,7 @@ pub(super) async fn trust_browser(
     let user_agent = user_agent
         .and_then(|user_agent| user_agent.to_str().ok())
         .unwrap_or_default();
-    let now = context.sso.tickets.date_now();
+    let now = context.sso.tickets.wall_now();
     let browser = TrustedBrowser {
         digest: digest(&value),
         name: user_agent.chars().take(200).collect(),

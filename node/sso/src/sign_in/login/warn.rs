@@ -128,11 +128,11 @@ fn render_prompt(
         ConsentResponse::Invalid(status) => status,
         ConsentResponse::NotPrompted | ConsentResponse::Given(_) => StatusCode::OK,
     };
-    let default = || (target_info(context, target), target.address.as_str());
+    let default_recipient = || (target_info(context, target), target.address.as_str());
     let recipient = matches!(prompt, ConfirmationPrompt::Release(_))
         .then(|| target.responder.recipient(context));
-    let (service, address) = recipient.flatten().unwrap_or_else(default);
-    let needs = CspOptions {
+    let (service, address) = recipient.flatten().unwrap_or_else(default_recipient);
+    let csp = CspOptions {
         any_form_action: request.target.is_some(),
         image: service.logo.clone(),
         ..CspOptions::default()
@@ -152,11 +152,11 @@ fn render_prompt(
                 .map(|flow| login_url(context, &flow)),
         })),
         ConfirmationPrompt::Release(release) => {
-            let kind = match strip_notice_prefix(&release.service) {
+            let to_page = match strip_notice_prefix(&release.service) {
                 Some(_) => Page::AttributeNotice,
                 None => Page::Consent,
             };
-            kind(Box::new(ConsentPage {
+            to_page(Box::new(ConsentPage {
                 execution,
                 action,
                 service,
@@ -167,7 +167,7 @@ fn render_prompt(
             }))
         }
     };
-    let mut response = context.page(status, &page, &needs);
+    let mut response = context.page(status, &page, &csp);
     set_cookie(&mut response, cookie);
     response
 }
@@ -175,7 +175,7 @@ fn render_prompt(
 /// Returns the scheme and host of a service URL, which users recognize. Other identifiers are
 /// returned unchanged.
 fn display_origin(name: &str) -> String {
-    let root = Url::parse(name).map(|url| url.root());
+    let root = Url::parse(name).map(|url| url.raw_origin());
     // Java servers may put `;jsessionid` right after the host.
     root.as_deref()
         .map_or(name, |root| root.split(';').next().unwrap_or(root))

@@ -486,8 +486,8 @@ impl FederationSp {
                     });
                 });
                 let location = format!("{origin}/{}/Shibboleth.sso/SAML2/POST", self.name);
-                let consumer = [("index", "0"), ("Binding", POST), ("Location", &*location)];
-                role.leaf(MD, "AssertionConsumerService", consumer, "");
+                let acs = [("index", "0"), ("Binding", POST), ("Location", &*location)];
+                role.leaf(MD, "AssertionConsumerService", acs, "");
                 role.element(
                     MD,
                     "AttributeConsumingService",

@@ -136,8 +136,8 @@ fn check_login_and_logout_in_chromium(demo: &DemoCluster, sps: &TestSps) {
     browser.navigate(&format!("{}/logout", demo.cluster.front));
     wait_for_text("You are signed out");
     let messages = browser.console_messages();
-    let is_policy = |message: &String| message.contains("Content Security Policy");
-    assert!(!messages.iter().any(is_policy), "{messages:#?}");
+    let is_csp_violation = |message: &String| message.contains("Content Security Policy");
+    assert!(!messages.iter().any(is_csp_violation), "{messages:#?}");
     for sp in sps.all() {
         // Chromium may serve a page from its cache for a few seconds, so keep reloading.
         let shows_login = || {

@@ -71,7 +71,7 @@ pub(super) fn check_ecp(demo: &DemoCluster, sp: &TestSp) {
         .get_with_headers(&home, &headers)
         .expect("a response");
     let header = between(&request.body, "<S:Header>", "</S:Header>");
-    let consumer = unescape_html(between(header, "responseConsumerURL=\"", "\""));
+    let consumer_url = unescape_html(between(header, "responseConsumerURL=\"", "\""));
     let state = between(header, "<ecp:RelayState", "</ecp:RelayState>");
     let (_, state) = state.split_once('>').expect("a relay state");
 
@@ -84,14 +84,14 @@ pub(super) fn check_ecp(demo: &DemoCluster, sp: &TestSp) {
     assert_eq!(response.status, 200, "{}", response.body);
     let header = between(&response.body, "<soap:Header>", "</soap:Header>");
     let acs_url = between(header, "AssertionConsumerServiceURL=\"", "\"");
-    assert_eq!(unescape_html(acs_url), consumer);
+    assert_eq!(unescape_html(acs_url), consumer_url);
 
-    let next = "http://schemas.xmlsoap.org/soap/actor/next";
+    let next_actor = "http://schemas.xmlsoap.org/soap/actor/next";
     let state = format!(
-        "<ecp:RelayState xmlns:ecp=\"{profile}\" soap:actor=\"{next}\" soap:mustUnderstand=\"1\">{state}</ecp:RelayState>"
+        "<ecp:RelayState xmlns:ecp=\"{profile}\" soap:actor=\"{next_actor}\" soap:mustUnderstand=\"1\">{state}</ecp:RelayState>"
     );
     let envelope = response.body.replace(header, &state);
-    let accepted = client.post_text(&consumer, &[("content-type", PAOS)], &envelope);
+    let accepted = client.post_text(&consumer_url, &[("content-type", PAOS)], &envelope);
     assert_eq!(accepted.status, 302, "{}", accepted.body);
     let page = client.get(&home);
     assert_eq!(page.header("x-seen-mail"), MAIL, "{}", page.body);

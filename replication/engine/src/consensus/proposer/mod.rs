@@ -406,7 +406,7 @@ impl Engine {
         if let ClaimStage::Opening { issuer } = &op.stage {
             self.peers.mark_suspect(&issuer.clone());
         }
-        let late = self.now.mono >= op.deadline;
+        let is_past_deadline = self.now.mono >= op.deadline;
         match &op.stage {
             ClaimStage::Finding(_) => {
                 if let ClaimStage::Finding(search) =
@@ -416,7 +416,7 @@ impl Engine {
                 }
             }
             ClaimStage::FindingRoot { .. } => self.end_claim(&op, ClaimOutcome::NoQuorum),
-            _ if late => self.end_claim(&op, ClaimOutcome::NoQuorum),
+            _ if is_past_deadline => self.end_claim(&op, ClaimOutcome::NoQuorum),
             ClaimStage::BackingOff => self.send_prepare(op_id, op),
             _ => {
                 op.timeouts += 1;
@@ -458,8 +458,8 @@ impl Engine {
             return Some(op);
         }
         if let Vote::Decided(value, age) = &vote {
-            let since = self.ticket_time().saturating_sub(*age);
-            self.record_decision(op.key, body.kind(), body.hard_expiry, *value, since);
+            let decided_at = self.ticket_time().saturating_sub(*age);
+            self.record_decision(op.key, body.kind(), body.hard_expiry, *value, decided_at);
         }
         match op.apply_vote(&body, from, vote) {
             ProposerStep::Wait => return Some(op),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use castor_proto::voters::{UsedCodes, VoterSet};
 
 use crate::consensus::vote_recovery::truncate_report;
-use crate::{Code, Engine, OneTimeToken, Value};
+use crate::{Code, Engine, OneTimeToken, OneTimeValue};
 
 impl Engine {
     /// Switches to another voter list. The previous voters may have decided the current codes, so
@@ -79,9 +79,11 @@ impl Engine {
         for token in used {
             match token {
                 OneTimeToken::Code(Code { of, step }) => packed.codes.push((of, step)),
-                OneTimeToken::Value(Value { of, since, until }) => {
-                    packed.values.push((of, since, until))
-                }
+                OneTimeToken::Value(OneTimeValue {
+                    digest,
+                    since,
+                    until,
+                }) => packed.values.push((digest, since, until)),
             }
         }
         packed
@@ -93,9 +95,11 @@ fn unpack_codes(used: &UsedCodes) -> impl Iterator<Item = OneTimeToken> {
         .codes
         .iter()
         .map(|&(of, step)| OneTimeToken::Code(Code { of, step }));
-    codes.chain(
-        used.values
-            .iter()
-            .map(|&(of, since, until)| OneTimeToken::Value(Value { of, since, until })),
-    )
+    codes.chain(used.values.iter().map(|&(digest, since, until)| {
+        OneTimeToken::Value(OneTimeValue {
+            digest,
+            since,
+            until,
+        })
+    }))
 }

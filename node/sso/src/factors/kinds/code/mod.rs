@@ -98,7 +98,7 @@ impl ImportedTotp {
         record: &mut MfaRecord,
     ) -> Result<(), ImportAuthenticatorError> {
         let secret = TotpSecret::from_base32(&self.secret)?;
-        let since = self.since.unwrap_or_else(|| factors.tickets.date_now());
+        let since = self.since.unwrap_or_else(|| factors.tickets.wall_now());
         record.add_totp(factors.new_totp(&self.name, since, &secret))?;
         Ok(())
     }
@@ -204,12 +204,12 @@ impl FactorKind for TotpFactor {
 
     fn enrollment_view(&self, context: &FactorContext<'_>) -> Option<Value> {
         let secret = TotpSecret::from_base32(&context.seed.secret).ok()?;
-        let address = secret.otpauth_uri(&issuer(context), context.user.as_str());
-        let picture = totp::qr_code_svg(&address);
+        let uri = secret.otpauth_uri(&issuer(context), context.user.as_str());
+        let qr_code = totp::qr_code_svg(&uri);
         Some(context! {
-            picture => picture.map(|picture| Value::from_safe_string(picture.to_string())),
+            picture => qr_code.map(|qr_code| Value::from_safe_string(qr_code.to_string())),
             secret => &*secret.grouped_base32(),
-            address => &*address,
+            address => &*uri,
         })
     }
 
@@ -235,7 +235,7 @@ impl FactorKind for TotpFactor {
         Box::pin(async move {
             let secret = secret.map_err(|_| CodeVerification::Unavailable)?;
             let authenticator =
-                factors.new_totp(response.name, factors.tickets.date_now(), &secret);
+                factors.new_totp(response.name, factors.tickets.wall_now(), &secret);
             let candidates = std::slice::from_ref(&authenticator);
             match factors
                 .verify_totp(
@@ -291,7 +291,7 @@ impl MfaManager {
         attempt_id: &str,
         deciders: &AcceptorSet,
     ) -> CodeVerification {
-        let now = clock::timestamp(self.tickets.date_now());
+        let now = clock::timestamp(self.tickets.wall_now());
         let mut verification = CodeVerification::Invalid;
         for authenticator in authenticators {
             if let Some(serial) = authenticator.token_serial() {

@@ -112,20 +112,20 @@ impl DuoApi<'_> {
     /// Returns [`DuoError::Down`] during an outage, and [`DuoError::Failed`] for any other failure.
     pub async fn health_check(&self) -> Result<(), DuoError> {
         let checks = &self.factors.duo_checks;
-        let before = checks.completed.load(Ordering::SeqCst);
+        let completed_before = checks.completed.load(Ordering::SeqCst);
         with_timeout(async {
-            let mut failure = checks.last_error.lock().await;
-            if checks.completed.load(Ordering::SeqCst) == before {
-                let post = self
+            let mut last_error = checks.last_error.lock().await;
+            if checks.completed.load(Ordering::SeqCst) == completed_before {
+                let request = self
                     .client()
                     .health_check_request(&self.random_token(), self.now());
-                let response = self.post(post).await;
-                *failure = response
+                let response = self.post(request).await;
+                *last_error = response
                     .and_then(|body| Ok(duo::check_health_response(&body)?))
                     .err();
                 checks.completed.fetch_add(1, Ordering::SeqCst);
             }
-            failure.clone().map_or(Ok(()), Err)
+            last_error.clone().map_or(Ok(()), Err)
         })
         .await
     }
@@ -145,10 +145,10 @@ impl DuoApi<'_> {
         code: &str,
         prompt: DuoPrompt<'_>,
     ) -> Result<String, DuoError> {
-        let post = self
+        let request = self
             .client()
             .token_request(code, &self.random_token(), self.now());
-        let body = with_timeout(self.post(post)).await?;
+        let body = with_timeout(self.post(request)).await?;
         Ok(self
             .client()
             .verify_token_response(&body, prompt, self.now())?)
@@ -159,13 +159,13 @@ impl DuoApi<'_> {
         hex::encode(self.factors.rng.bytes::<18>())
     }
 
-    async fn post(&self, post: DuoRequest) -> Result<bytes::Bytes, DuoError> {
+    async fn post(&self, duo_request: DuoRequest) -> Result<bytes::Bytes, DuoError> {
         let request = OutboundRequest {
             purpose: CallPurpose::Duo,
-            target: CallTarget::parse(&post.url)?,
+            target: CallTarget::parse(&duo_request.url)?,
             scope: NetworkScope::AllowPrivate,
             allow_http: false,
-            body: Some(PostBody::form(post.form)),
+            body: Some(PostBody::form(duo_request.form)),
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
         let response = self
@@ -189,7 +189,7 @@ impl DuoApi<'_> {
     }
 
     fn now(&self) -> Timestamp {
-        clock::timestamp(self.factors.tickets.date_now())
+        clock::timestamp(self.factors.tickets.wall_now())
     }
 }
 

@@ -1,6 +1,6 @@
 //! WebAuthn security keys and passkeys, which sign a challenge that is bound to one page and host.
 
-mod party;
+mod relying_party;
 
 use castor_documents::DocumentId;
 use castor_factors::webauthn::{
@@ -25,7 +25,7 @@ use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
-pub use party::{RpIdError, check_rp_id, relying_party};
+pub use relying_party::{RpIdError, check_rp_id, relying_party};
 
 /// Appended to the encoded seed of a passkey.
 const PASSKEY_SUFFIX: &str = "!";
@@ -78,7 +78,7 @@ impl ImportedSecurityKey {
         self.credential.validate()?;
         let key = SecurityKey {
             name: sanitize_name(&self.name, "Key"),
-            since: self.since.unwrap_or_else(|| factors.tickets.date_now()),
+            since: self.since.unwrap_or_else(|| factors.tickets.wall_now()),
             credential: self.credential.clone(),
             is_passkey: false,
             last_used: None,
@@ -180,20 +180,20 @@ impl FactorKind for WebauthnFactor {
     ) -> FactorFuture<'a, FactorOutcome> {
         let record = context.record;
         let party = relying_party(context.config).zip(challenge(context.seed));
-        let proof = party.and_then(|(party, challenge)| {
+        let verified = party.and_then(|(party, challenge)| {
             record.verify_assertion(&party, response.text, &challenge)
         });
-        let verification = match proof {
+        let verification = match verified {
             Some(_) => CodeVerification::Valid,
             None => CodeVerification::Invalid,
         };
         factors.count_verification(Factor::SecurityKey.names().label, verification);
         Box::pin(async move {
             let mut audit_note = None;
-            if let Some(proof) = proof {
-                factors.record_key_use(record, &proof.credential).await;
+            if let Some(verified) = verified {
+                factors.record_key_use(record, &verified.credential).await;
                 let note = "its count of signatures has not grown";
-                audit_note = proof
+                audit_note = verified
                     .may_be_cloned
                     .then_some((AuditAction::SecurityKeyCopied, note));
             }
@@ -226,7 +226,7 @@ impl FactorKind for WebauthnFactor {
                         "Key"
                     },
                 ),
-                since: factors.tickets.date_now(),
+                since: factors.tickets.wall_now(),
                 credential: credential.await?,
                 is_passkey: purpose == CredentialUse::Passkey,
                 last_used: None,

@@ -184,17 +184,24 @@ async fn complete_upstream_login(
         }
     };
     let message = describe_login(provider, &attempt, &claims, &user);
-    let age = claims
-        .authenticated_at
-        .map(|date| u64::try_from(context.date().duration_since(date).as_millis()).unwrap_or(0));
+    let age = claims.authenticated_at.map(|auth_time| {
+        u64::try_from(context.wall_now().duration_since(auth_time).as_millis()).unwrap_or(0)
+    });
     // The IdP reports the factor of its original login, however old that is.
     let is_expired =
         |_: &mut String| age.is_some_and(|age| config.factors.is_verification_expired(age));
-    let had_factor = user.factor.take_if(is_expired).is_some();
+    let has_expired_factor = user.factor.take_if(is_expired).is_some();
     let factor = user.factor.clone();
     let auth = login_from_claims(context, provider, &attempt, &claims, user);
-    let follow_up =
-        required_follow_up(context, provider, request, &attempt, &auth, age, had_factor);
+    let follow_up = required_follow_up(
+        context,
+        provider,
+        request,
+        &attempt,
+        &auth,
+        age,
+        has_expired_factor,
+    );
     if let Some(response) = send_follow_up(context, provider, request, &attempt, follow_up).await {
         return response;
     }
@@ -226,7 +233,7 @@ fn record_upstream_login(
     context
         .sso
         .upstreams
-        .record_login_result(provider, None, context.date());
+        .record_login_result(provider, None, context.wall_now());
     context.audit(
         AuditAction::AuthenticationEventTriggered,
         None,
@@ -280,12 +287,12 @@ fn login_from_claims(
     }
     if let Some(factor) = &user.factor {
         principal.login.set_factor(factor, FactorProof::Presented);
-        if let Some(date) = authenticated_at.filter(|_| !is_fresh) {
+        if let Some(auth_time) = authenticated_at.filter(|_| !is_fresh) {
             let tickets = &context.sso.tickets;
             principal.login.set_factor_time(
                 tickets
                     .now()
-                    .saturating_sub(tickets.date_now().millis_since(date)),
+                    .saturating_sub(tickets.wall_now().millis_since(auth_time)),
             );
         }
     }
@@ -333,7 +340,7 @@ fn describe_login(
         .map(|entity| format!(" ({entity})"));
     let missing: Vec<&str> = user.unknown.iter().map(|(name, _)| name.as_str()).collect();
     let suffix = claims
-        .incomplete
+        .lookup_error
         .as_ref()
         .filter(|_| !missing.is_empty())
         .map(|cause| format!(", without {}: {cause}", missing.join(", ")));
@@ -351,7 +358,7 @@ fn build_trial_result(
 ) -> UpstreamTrial {
     let received = UpstreamTrial {
         sent: claims.attributes,
-        context: claims.context,
+        context: claims.authn_context,
         ..UpstreamTrial::default()
     };
     match identity {

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use axum::response::Response;
 
 use crate::sign_in::idp::base_url;
-use crate::sign_in::institution::{institution, saml_metadata};
+use crate::sign_in::institution::{institution_metadata, saml_metadata};
 use crate::sign_in::request::HttpRequest;
 use castor_config::upstream::UpstreamProtocolConfig;
 use castor_upstream::UpstreamProvider;
@@ -15,7 +15,7 @@ use castor_web::pages::ErrorPageKind;
 pub(super) async fn sp_metadata(name: Option<Path<String>>, request: HttpRequest) -> Response {
     let config = request.sso.config.load_full();
     let build = |provider: &UpstreamProvider| {
-        provider.sp_metadata(base_url(&config), &institution(&config))
+        provider.sp_metadata(base_url(&config), &institution_metadata(&config))
     };
     respond(&request, name, |provider| {
         build(provider).map(String::into_bytes)

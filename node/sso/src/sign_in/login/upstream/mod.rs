@@ -106,7 +106,7 @@ async fn handle_provider_path(Path(name): Path<String>, request: HttpRequest) ->
 pub(super) async fn handle_callback(
     mut request: HttpRequest,
     provider: &UpstreamProvider,
-    is_by_path: bool,
+    is_provider_path: bool,
 ) -> Response {
     let body = request.take_body();
     // Forms on the next page must not be posted to this URL.
@@ -134,7 +134,11 @@ pub(super) async fn handle_callback(
         (Ok(query), Ok(form)) => (query, form),
         (Err(error), _) | (_, Err(error)) => return refuse_login(&context, &error.into()),
     };
-    let peer = request.head.extensions.get::<Peer>().filter(|_| is_by_path);
+    let peer = request
+        .head
+        .extensions
+        .get::<Peer>()
+        .filter(|_| is_provider_path);
     let message = CallbackMessage {
         fields: &query.iter().chain(form.iter()).collect::<Vec<_>>(),
         query: request.head.uri.query().unwrap_or_default(),
@@ -183,13 +187,13 @@ fn repost_form(context: &RequestContext<'_>, uri: &http::Uri, form: &Form) -> Re
         service: context.sso.config.load().web.title.clone(),
         fields: fields.collect(),
     };
-    let needs = CspOptions {
+    let csp = CspOptions {
         // The service is not known until the state is consumed.
         any_form_action: true,
         script: true,
         ..CspOptions::default()
     };
-    context.page(StatusCode::OK, &page, &needs)
+    context.page(StatusCode::OK, &page, &csp)
 }
 
 /// Handles a link to an IdP. An existing session from that IdP is reused.
