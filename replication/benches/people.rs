@@ -15,7 +15,7 @@ mod common;
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{TicketKey, TicketKind};
-use castor_proto::time::TicketTime;
+
 use castor_replication::engine::{Command, Reply, TicketStore};
 
 use common::{SingleNode, resident_bytes, session, user_name};
@@ -99,13 +99,15 @@ fn main() {
     let start = cpu_time_ns();
     let count = keys.len() as u64;
     for key in keys {
+        let session = node.store.find(&key).expect("the session exists");
         let destroy = Command::Destroy {
             key,
             kind: TicketKind::Tgt,
-            hard_expiry: TicketTime::from_millis(node.mono + 1),
+            hard_expiry: session.body.hard_expiry,
             reason: DestroyReason::Logout,
         };
         assert!(matches!(node.execute(destroy), Reply::Destroyed(_)));
+        assert!(node.store.is_destroyed(&key));
     }
     print_timing("end a session", count, start);
 }
