@@ -81,7 +81,7 @@ impl<'a> ValidationRequest<'a> {
 
     /// Builds the request that claims the ticket's single use in the cluster. It includes every
     /// parameter that can affect the response (rule 4 in `docs/internals/claims.md`).
-    fn to_claim_request<'b>(
+    fn build_claim_request<'b>(
         &'b self,
         request_id: &'b str,
         ticket: &'b TicketId,
@@ -211,7 +211,7 @@ async fn consume_and_check(
     validation: &ValidationRequest<'_>,
     id: &TicketId,
 ) -> (ValidationOutcome, Option<TicketDetails>) {
-    let claim = validation.to_claim_request(&context.client.request_id, id);
+    let claim = validation.build_claim_request(&context.client.request_id, id);
     match gate::consume(context, &claim).await {
         Err(ConsumeTicketError::Refused(rejection, ticket_details)) => (
             ValidationOutcome::refused(validation.ticket, rejection),
