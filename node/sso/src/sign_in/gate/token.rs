@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, TicketId, TicketKey};
-use castor_proto::time::TicketTime;
+use castor_proto::time::{TicketTime, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::account::{has_same_attributes, reload_attributes};
@@ -135,10 +135,22 @@ impl ActiveClient {
 pub struct TokenOrigin {
     service: i64,
     issued_at: TicketTime,
+    /// The wall time of the grant, for comparison with a consent revocation. Releases before 0.3
+    /// omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    date: Option<WallMs>,
     /// Set when a refresh finds that the session's attributes are outdated. Userinfo and
     /// introspection must then query the source too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_session_outdated: bool,
+}
+
+impl TokenOrigin {
+    /// `converted` is `issued_at` by the current clocks. It differs from the sealed date if the
+    /// hosts' clocks have stepped since. A revocation must apply whichever clock dated it.
+    fn earliest_date(self, converted: WallMs) -> WallMs {
+        self.date.map_or(converted, |date| date.min(converted))
+    }
 }
 
 /// The content of a token whose authenticity has been verified.
@@ -259,6 +271,7 @@ impl<'a> TokenUse<'a> {
         let origin = token.origin.unwrap_or(TokenOrigin {
             service: self.client.service.id,
             issued_at: login.created,
+            date: None,
             is_session_outdated: false,
         });
         self.client.check_generation(self.context, origin)?;
@@ -266,7 +279,8 @@ impl<'a> TokenUse<'a> {
             .consents
             .as_ref()
             .and_then(|consents| consents.revoked_at(&login.tgt.principal, self.client.id()));
-        if revoked_at.is_some_and(|date| sso.tickets.to_wall_time(origin.issued_at) <= date) {
+        let granted_at = origin.earliest_date(sso.tickets.to_wall_time(origin.issued_at));
+        if revoked_at.is_some_and(|revoked_at| granted_at <= revoked_at) {
             return Err(Denial::ConsentRevoked);
         }
         if login.offline.is_some() && !self.client.settings.permits(OFFLINE_ACCESS) {
@@ -350,6 +364,7 @@ impl<'a> TokenUse<'a> {
         let origin = Some(TokenOrigin {
             service: ticket.registered_service,
             issued_at: claimed.created,
+            date: Some(tickets.to_wall_time(claimed.created)),
             is_session_outdated: false,
         });
         let token = PresentedToken {
@@ -580,6 +595,7 @@ pub fn authorize_client(
     let origin = TokenOrigin {
         service: client.service.id,
         issued_at: context.sso.tickets.now(),
+        date: None,
         is_session_outdated: false,
     };
     let requested = if requested.is_empty() {
@@ -607,6 +623,7 @@ pub fn authorize_client_token(
     let origin = token.origin.unwrap_or(TokenOrigin {
         service: client.service.id,
         issued_at,
+        date: None,
         is_session_outdated: false,
     });
     let result = if tickets.is_grant_revoked(token.grant.key)
@@ -634,4 +651,27 @@ fn check_client(
     // No user has logged in.
     scopes.retain(|scope| scope != OPENID);
     Ok(AuthorizedClient { origin, scopes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_step_does_not_move_grant_past_revocation() {
+        let date = |json: &str, converted| {
+            let origin: TokenOrigin = serde_json::from_str(json).unwrap();
+            origin
+                .earliest_date(WallMs::from_millis(converted))
+                .as_millis()
+        };
+        let origin = r#"{"service":1,"issued_at":500,"date":500}"#;
+        assert_eq!(date(origin, 900), 500, "a step forward");
+        assert_eq!(date(origin, 100), 100, "a step backward");
+        assert_eq!(
+            date(r#"{"service":1,"issued_at":500}"#, 900),
+            900,
+            "a token of release 0.2"
+        );
+    }
 }
