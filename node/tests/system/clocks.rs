@@ -1,5 +1,6 @@
 //! Tests wrong host clocks: on all hosts until they are corrected, or on one host from its start.
 
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -32,17 +33,45 @@ fn authentication_date_ms(demo: &DemoCluster, node: usize, user: &mut UserAgent)
     date.as_millisecond() as f64
 }
 
+/// Sets the offset of the nodes' clocks. They read the file all the time, so it must never be empty.
+fn set_offset(file: &Path, offset: &str) {
+    let next = file.with_extension("next");
+    std::fs::write(&next, offset).expect("write a file");
+    std::fs::rename(&next, file).expect("the clock is set");
+}
+
+#[test]
+fn clock_step_does_not_expire_key_of_live_session() {
+    let folder = tempfile::tempdir().expect("create a folder");
+    let file = folder.path().join("clock");
+    set_offset(&file, "+0\n");
+    let demo = DemoCluster::start_with_clock_offset(&file);
+    let rotate = || {
+        let output = demo.admin(0, &["keys", "rotate"]);
+        assert!(output.status.success(), "{output:?}");
+    };
+    let (mut user, mut probe) = (demo.client(), demo.client());
+    user.log_in(&demo.cluster, &demo.cluster.front, APP);
+    rotate();
+    probe.log_in(&demo.cluster, &demo.cluster.front, APP);
+
+    set_offset(&file, "+100d\n");
+    let is_ahead =
+        |user: &mut UserAgent| authentication_date_ms(&demo, 0, user) > wait::wall_ms() + HOUR_MS;
+    wait::until("the node follows the step", CORRECTION_TIMEOUT, || {
+        is_ahead(&mut probe).then_some(())
+    });
+    // A rotation also removes the expired keys.
+    rotate();
+    assert!(is_ahead(&mut user));
+}
+
 #[test]
 fn clock_step_on_all_hosts_keeps_sessions_and_corrects_dates() {
     let folder = tempfile::tempdir().expect("create a folder");
     let file = folder.path().join("clock");
-    // The nodes read the file all the time, so they must never find it empty.
-    let set_offset = |seconds: &str| {
-        let next = file.with_extension("next");
-        std::fs::write(&next, seconds).expect("write a file");
-        std::fs::rename(&next, &file).expect("the clock is set");
-    };
-    set_offset("-3600\n");
+
+    set_offset(&file, "-3600\n");
     let mut demo = DemoCluster::start_with_clock_offset(&file);
     let mut user = demo.client();
     user.log_in(&demo.cluster, &demo.cluster.front, APP);
@@ -56,7 +85,7 @@ fn clock_step_on_all_hosts_keeps_sessions_and_corrects_dates() {
     demo.wait_ready(0);
     authentication_date_ms(&demo, 0, &mut user);
 
-    set_offset("+0\n");
+    set_offset(&file, "+0\n");
     wait::until(
         "every node reports the correct time",
         CORRECTION_TIMEOUT,

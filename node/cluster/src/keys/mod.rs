@@ -16,6 +16,7 @@ mod gossip;
 pub mod state;
 mod stored;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -446,8 +447,13 @@ impl KeyManager {
         let mut expired: Vec<KeyId> = keys.filter(|id| self.is_expired(&state, *id)).collect();
         if !expired.is_empty() {
             // A session may have begun when the configured lifetime was longer.
-            let oldest = self.oldest_session_start().await;
-            expired.retain(|id| state.retired_at(*id) < oldest);
+            let Some((oldest, in_use)) = self.scan_sessions().await else {
+                return Ok(Vec::new());
+            };
+            // Dates move when the hosts' clocks step, so the key ids of the sessions are checked too.
+            let keys = state.sorted_keys().into_iter().map(|entry| entry.key.id());
+            let unused: Vec<KeyId> = keys.take_while(|id| !in_use.contains(id)).collect();
+            expired.retain(|id| unused.contains(id) && state.retired_at(*id) < Some(oldest));
         }
         for id in &expired {
             self.remove_key(*id).await?;
@@ -455,20 +461,25 @@ impl KeyManager {
         Ok(expired)
     }
 
-    /// Returns when the oldest session began, or the current time if there is none.
-    async fn oldest_session_start(&self) -> Option<WallMs> {
+    /// Returns when the oldest session began, or the current time if there is none, and the keys
+    /// under which the sessions began.
+    async fn scan_sessions(&self) -> Option<(WallMs, BTreeSet<KeyId>)> {
         let handle = self.0.handle.clone();
         let task = tokio::task::spawn_blocking(move || {
             let mut oldest = handle.now();
+            let mut in_use = BTreeSet::new();
             handle.store().visit(TicketKind::Tgt, &mut |entry| {
                 let body = entry
                     .body
                     .as_ref()
                     .and_then(|body| TicketBody::decode(body).ok());
-                oldest = body.map_or(oldest, |body| oldest.min(body.created));
+                if let Some(body) = body {
+                    oldest = oldest.min(body.created);
+                    in_use.insert(KeyId(body.key_id));
+                }
                 true
             });
-            handle.to_wall_time(oldest)
+            (handle.to_wall_time(oldest), in_use)
         });
         task.await.ok()
     }
