@@ -42,6 +42,7 @@ use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
 use castor_server::{
     AdmissionControl, Listener, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics,
+    run,
 };
 use castor_sso::mail;
 use castor_sso::sign_in::Sso;
@@ -171,25 +172,22 @@ impl App {
         let server_metrics = ServerMetrics::register(assembly.components.metrics.registry())?;
         let mut tasks = assembly.start_tasks(&inputs);
         tasks.push(replica.persist_peer_addresses(&config));
-        tasks.push(tokio::spawn(
-            assembly.components.keys.clone().claim_folder(),
-        ));
+
         let Assembly {
             components,
             routers,
             reloader,
         } = assembly;
+        tasks.push(tokio::spawn(components.keys.clone().claim_folder()));
+        let (health, live_config) = (&routers.health, &components.config);
         let options = |name, limits, tls| ListenerOptions {
             name,
             limits,
             tls,
-            closing: close_when_draining(&routers.health),
+            closing: close_when_draining(health),
             admission: None,
-            should_reject: Some(reject_proxies_until_ready(
-                &routers.health,
-                &components.config,
-            )),
-            extra_time: Some(hook_time_allowance(&components.config)),
+            should_reject: Some(reject_proxies_until_ready(health, live_config)),
+            extra_time: Some(hook_time_allowance(live_config)),
             metrics: server_metrics.clone(),
         };
         let (limits, ops_limits) = listener_limits(&config.http);
@@ -197,13 +195,12 @@ impl App {
         let public_options = with_memory_budget(options("http", limits, components.tls), &config);
         let primary =
             PrimaryPort::configure(&config, &routers, &public_options, &components.metrics);
-        let run_internal = |name, socket, router| {
-            castor_server::run(socket, router, options(name, ops_limits, None))
-        };
+        let run_internal =
+            |name, socket, router| run(socket, router, options(name, ops_limits, None));
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
-            http: castor_server::run(http, routers.http, public_options),
+            http: run(http, routers.http, public_options),
             ops: run_internal("ops", ops, routers.ops),
             admin: run_internal("admin", admin, routers.admin),
             help_desk: help_desk.map(|socket| run_internal("help_desk", socket, routers.help_desk)),

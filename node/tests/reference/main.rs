@@ -109,6 +109,8 @@ fn every_public_endpoint_is_documented() {
 fn every_operator_endpoint_is_documented() {
     let page = read("docs/reference/actuator.md");
     let health = read("node/ops/src/health.rs");
+    // rustfmt may wrap the arguments.
+    let health: String = health.split_whitespace().collect();
     let state = to_set(all_between(&health, ".route(\"", "\""));
     assert_same_set(
         "state",

@@ -3,6 +3,7 @@
 //! A login takes one search and one bind, plus a second search if groups are configured. A
 //! connection failure is not the user's fault, so it does not count toward rate limits.
 
+mod attributes;
 mod errors;
 mod settings;
 
@@ -27,6 +28,8 @@ use super::{
     AccountDetails, AccountTrace, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome,
     PasswordChangeOutcome, PasswordCredential,
 };
+use attributes::is_binary;
+pub(super) use attributes::{format_value, parse_mappings};
 use castor_config::{self as config, SourceConfigError};
 use castor_user::attributes::{Attributes, normalize};
 use castor_user::name::to_nfc;
@@ -37,24 +40,9 @@ pub use errors::{AttributeLookupError, DirectoryError, DirectoryOpenError, Passw
 pub(super) use settings::read_password_file;
 use settings::{group_search, id_attributes, search_account, tls_config, user_search};
 
-/// Attributes with binary values, even if a value looks like text.
-const BINARY_ATTRIBUTES: [&str; 5] = [
-    "objectGUID",
-    "GUID",
-    "objectSid",
-    "jpegPhoto",
-    "userCertificate",
-];
-
 /// How long background queries pause after the directory rejects the password of `bind_dn`. Further
 /// attempts could keep that account locked.
 const BIND_FAILURE_BACKOFF: Duration = Duration::from_secs(15 * 60);
-
-fn is_binary(attribute: &str) -> bool {
-    BINARY_ATTRIBUTES
-        .iter()
-        .any(|name| name.eq_ignore_ascii_case(attribute))
-}
 
 /// The handler of one directory.
 #[derive(Debug)]
@@ -684,24 +672,6 @@ pub fn map_rejection(reason: RejectionReason) -> AuthnRejection {
         RejectionReason::InvalidWorkstation => AuthnRejection::InvalidWorkstation,
         RejectionReason::NoPassword => AuthnRejection::NoPassword,
         RejectionReason::NotAllowed => AuthnRejection::NotAllowed,
-    }
-}
-
-/// Parses `name` or `name:alias` settings into pairs of a source name and the name for services.
-pub(super) fn parse_mappings(attributes: &[String]) -> Vec<(String, String)> {
-    let mappings = attributes.iter().map(|attribute| {
-        let (source_name, output_name) =
-            attribute.split_once(':').unwrap_or((attribute, attribute));
-        (source_name.trim().to_owned(), output_name.trim().to_owned())
-    });
-    mappings.collect()
-}
-
-/// Converts a value to a string, using base64 for binary data.
-pub(super) fn format_value(value: &[u8], is_binary: bool) -> String {
-    match std::str::from_utf8(value) {
-        Ok(text) if !is_binary => text.to_owned(),
-        _ => STANDARD.encode(value),
     }
 }
 
