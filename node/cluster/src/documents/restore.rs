@@ -12,7 +12,7 @@ use castor_proto::error::SealedValueError;
 use castor_proto::seal::KeyRing;
 use zeroize::Zeroizing;
 
-use super::saml_key::{SamlKeyState, StoredSamlKey};
+use super::saml_key::{SigningKeyState, StoredSamlKey};
 use super::secrets::{DATA_KEY, DataKeyVault};
 use super::{
     CONSENT, DocumentChange, DocumentChangeError, Documents, GENERATIONS, OIDC_KEY, Precondition,
@@ -270,7 +270,7 @@ impl Documents {
             })
             .collect();
         let has_rotated = in_backup.contains(&true) && in_backup.contains(&false);
-        let mut is_any_kept = false;
+        let mut kept = Vec::new();
         for kind in [SAML_KEY, OIDC_KEY] {
             // Otherwise the old and the new OIDC key would both be active.
             let would_reactivate =
@@ -282,15 +282,20 @@ impl Documents {
                         version.id().kind == kind && stored.latest(version.id()).is_some()
                     })
                     .collect();
-                is_any_kept |= latest_versions(&replaced).iter().any(|(id, version)| {
+                let differs = latest_versions(&replaced).iter().any(|(id, version)| {
                     stored.latest(id).and_then(DocumentVersion::content) != version.content()
                 });
+                if differs {
+                    kept.push(if kind == SAML_KEY { "SAML" } else { "OIDC" });
+                }
                 restore.versions.extend(stored.by_kind(kind).cloned());
             }
         }
-        is_any_kept.then(|| {
-            "signing keys that were replaced or retired after the backup stay as they are"
-                .to_owned()
+        (!kept.is_empty()).then(|| {
+            format!(
+                "{} signing keys that were replaced or retired after the backup stay as they are",
+                kept.join(" and ")
+            )
         })
     }
 
@@ -312,7 +317,7 @@ impl Documents {
         let is_active = |version: &&DocumentVersion| {
             let plain = self.plaintext(version).ok().flatten();
             let key = plain.and_then(|plain| StoredSamlKey::parse(&plain).ok());
-            key.is_some_and(|(key, _)| key.state == SamlKeyState::Active)
+            key.is_some_and(|(key, _)| key.state == SigningKeyState::Active)
         };
         let signing = versions
             .by_kind(SAML_KEY)
@@ -329,7 +334,7 @@ impl Documents {
             if let Some(signing) = signing {
                 let to_error = |error| DocumentChangeError::Rejected(format!("{id}: {error}"));
                 let (mut key, _) = StoredSamlKey::parse(&plain).map_err(to_error)?;
-                if key.state == SamlKeyState::Active {
+                if key.state == SigningKeyState::Active {
                     saml_note = Some(format!(
                         "the SAML key {} was the signing key when the backup was made, but {} \
                          remains the signing key here. If SPs know only the first, run castor \
@@ -337,7 +342,7 @@ impl Documents {
                         id.key, signing.key
                     ));
                 }
-                key.state = SamlKeyState::Published;
+                key.state = SigningKeyState::Published;
                 content = key.to_text();
             }
             changes.push(unconditional_change(id, Some(&content)));

@@ -416,7 +416,8 @@ pub(super) fn export(args: &ExportServicesArgs) -> CommandResult {
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(&args.folder)?;
+        .create(&args.folder)
+        .with_context(|| format!("cannot create the folder {}", args.folder.display()))?;
     let mut names = Vec::new();
     for version in &stored {
         let (Some(text), Some(outline)) = (version.content.as_deref(), parse_outline(version))
