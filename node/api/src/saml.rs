@@ -42,7 +42,7 @@ pub struct ServiceProviderInfo {
 #[serde(default)]
 pub struct SamlKeyInfo {
     pub id: String,
-    pub state: SamlKeyState,
+    pub state: SigningKeyState,
     pub kind: String,
     #[serde(rename = "ends")]
     pub expires: String,
@@ -52,7 +52,7 @@ pub struct SamlKeyInfo {
 /// The current use of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum SamlKeyState {
+pub enum SigningKeyState {
     /// The key is used for signing.
     Active,
     /// The key is only listed in the metadata.

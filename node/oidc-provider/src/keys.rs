@@ -9,7 +9,7 @@ use castor_signing::{KeyKind, PrivateKey};
 use zeroize::Zeroizing;
 
 use castor_cluster::documents::oidc_key::StoredOidcKey;
-use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::saml_key::SigningKeyState;
 
 /// The current key set.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct TokenSigningKeys(ArcSwap<Vec<TokenSigningKey>>);
 /// A parsed signing key.
 #[derive(Debug)]
 pub(crate) struct TokenSigningKey {
-    state: SamlKeyState,
+    state: SigningKeyState,
     pub(crate) kid: String,
     pub(crate) private: PrivateKey,
 }
@@ -51,7 +51,9 @@ pub(crate) fn find_signing_key(
     keys: &[TokenSigningKey],
     kind: KeyKind,
 ) -> Option<&TokenSigningKey> {
-    let mut active = keys.iter().filter(|key| key.state == SamlKeyState::Active);
+    let mut active = keys
+        .iter()
+        .filter(|key| key.state == SigningKeyState::Active);
     active.find(|key| key.private.public_key().kind() == kind)
 }
 

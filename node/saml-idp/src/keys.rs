@@ -12,7 +12,7 @@ use castor_saml::keys::{Certificate, SamlCredential};
 use jiff::Timestamp;
 use zeroize::Zeroizing;
 
-use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
 use castor_services::saml::{SigningMode, SpSigningSettings};
 
 /// The current key set.
@@ -39,7 +39,7 @@ impl SamlKeys {
 
     /// Replaces the key set with the keys in these documents.
     pub(crate) fn replace(&self, documents: &[Zeroizing<String>]) {
-        let mut keys: Vec<(SamlKeyState, String, SamlCredential)> = Vec::new();
+        let mut keys: Vec<(SigningKeyState, String, SamlCredential)> = Vec::new();
         for document in documents {
             match StoredSamlKey::parse(document) {
                 Ok((stored, credential)) => {
@@ -54,7 +54,7 @@ impl SamlKeys {
         self.0.store(Arc::new(SamlKeySet {
             has_active: keys
                 .first()
-                .is_some_and(|(state, ..)| *state == SamlKeyState::Active),
+                .is_some_and(|(state, ..)| *state == SigningKeyState::Active),
             credentials: keys
                 .into_iter()
                 .map(|(_, _, credential)| credential)

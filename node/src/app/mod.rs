@@ -192,15 +192,14 @@ impl App {
         };
         let (limits, ops_limits) = listener_limits(&config.http);
         log_listeners(http.listen(), ops.listen(), &replica);
-        let public_options = with_memory_budget(options("http", limits, components.tls), &config);
-        let primary =
-            PrimaryPort::configure(&config, &routers, &public_options, &components.metrics);
+        let public = with_memory_budget(options("http", limits, components.tls), &config);
+        let primary = PrimaryPort::configure(&config, &routers, &public, &components.metrics);
         let run_internal =
             |name, socket, router| run(socket, router, options(name, ops_limits, None));
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
-            http: run(http, routers.http, public_options),
+            http: run(http, routers.http, public),
             ops: run_internal("ops", ops, routers.ops),
             admin: run_internal("admin", admin, routers.admin),
             help_desk: help_desk.map(|socket| run_internal("help_desk", socket, routers.help_desk)),

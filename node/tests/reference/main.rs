@@ -129,7 +129,7 @@ fn every_operator_endpoint_is_documented() {
     );
 
     let actuator = read("node/operators/src/actuator/mod.rs");
-    let mut served = to_set(all_between(&actuator, "at(\"", "\""));
+    let mut served = to_set(all_between(&actuator, "full_path(\"", "\""));
     served.extend(to_set(all_between(&admin, "{}/actuator", "\"")));
     served.remove("");
     // This path has no route of its own. It is refused like every other change of a definition.

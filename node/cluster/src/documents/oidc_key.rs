@@ -4,14 +4,14 @@ use castor_signing::PrivateKey;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-use super::saml_key::{SamlKeyState, StoredKeyError};
+use super::saml_key::{SigningKeyState, StoredKeyError};
 
 /// An OIDC signing key, as stored in a document.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredOidcKey {
     /// The key's role in a rotation.
-    pub state: SamlKeyState,
+    pub state: SigningKeyState,
     /// The key id in tokens and in the JWKS.
     pub kid: String,
     /// The private key in PEM format.

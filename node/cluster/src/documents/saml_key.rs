@@ -1,6 +1,6 @@
 //! The document format of a SAML signing key.
 
-pub use castor_api::saml::SamlKeyState;
+pub use castor_api::saml::SigningKeyState;
 use castor_saml::keys::{SamlCredential, SamlKeyError};
 use castor_signing::PrivateKeyError;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use zeroize::Zeroize as _;
 #[serde(deny_unknown_fields)]
 pub struct StoredSamlKey {
     /// The key's role in a rotation.
-    pub state: SamlKeyState,
+    pub state: SigningKeyState,
     /// The certificate in PEM format.
     pub certificate: String,
     /// The private key in PEM format.

@@ -20,7 +20,7 @@ use super::client::{AdminClient, CommonArgs, parse_response};
 use super::table::{self, Column, cell, sanitize};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::saml::{
-    SamlKeyInfo, SamlKeyState, SamlKeysChanged, SamlReport, ServiceProviderInfo,
+    SamlKeyInfo, SamlKeysChanged, SamlReport, ServiceProviderInfo, SigningKeyState,
 };
 use castor_util::clock::Clock;
 
@@ -236,7 +236,7 @@ fn import_key(folder: &Path, common: &CommonArgs) -> CommandResult {
     let ids = add_key(common, &read_pem(&key)?, &read_pem(&certificate)?)?;
     let status = AdminClient::new(&common.node)?.get("/admin/v1/saml")?;
     for SamlKeyInfo { id, state, .. } in parse_response::<SamlReport>(&status)?.keys {
-        if ids.contains(&id) && state != SamlKeyState::Active {
+        if ids.contains(&id) && state != SigningKeyState::Active {
             print_stderr(&format!(
                 "another key is active. SPs that trust the old IdP reject its signatures, so run: \
                  castor saml keys activate {id}"

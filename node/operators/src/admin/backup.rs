@@ -20,7 +20,7 @@ use super::documents::{change_error_response, saved_response};
 use castor_api::backup::Backup;
 use castor_audit::AuditAction;
 use castor_cluster::documents::name_ids::NAME_IDS;
-use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
 use castor_cluster::documents::{
     CONSENT, DocumentDescriber, DocumentRestore, Documents, GENERATIONS, OIDC_KEY, SAML_KEY,
     SAML_METADATA, SECOND_FACTOR,
@@ -196,8 +196,8 @@ fn describe_saml_key(plaintext: &str) -> String {
         return "SAML key that cannot be read".to_owned();
     };
     let state = match key.state {
-        SamlKeyState::Active => "signs",
-        SamlKeyState::Published => "is published",
+        SigningKeyState::Active => "signs",
+        SigningKeyState::Published => "is published",
     };
     let expires = credential.certificate().not_after();
     format!("SAML key that {state}, until {expires}")

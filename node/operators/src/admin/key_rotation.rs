@@ -11,7 +11,7 @@ use super::api::error_response;
 use super::documents::change_error_response;
 use super::{Admin, NO_DOCUMENTS};
 use castor_audit::{Audit, AuditAction};
-use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::saml_key::SigningKeyState;
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Documents, Precondition};
 use castor_documents::{DocumentId, DocumentVersion};
 use castor_saml::keys::SamlKeyError;
@@ -28,9 +28,9 @@ pub(super) trait SigningKey: Sized {
 
     fn parse(document: &DocumentId, text: &str) -> Option<Self>;
     fn id(&self) -> &str;
-    fn state(&self) -> SamlKeyState;
+    fn state(&self) -> SigningKeyState;
     /// Serializes the key with the given state.
-    fn into_text(self, state: SamlKeyState) -> String;
+    fn into_text(self, state: SigningKeyState) -> String;
     /// Each group has one active key. By default, all keys are in the same group.
     fn group(&self) -> Option<KeyKind> {
         None
@@ -137,8 +137,8 @@ impl<'a, K: SigningKey> KeyRotation<'a, K> {
     pub(super) fn find_inactive(&self, id: &str) -> Result<&K, KeyRotationError> {
         let key = self.find(id)?;
         match key.state() {
-            SamlKeyState::Published => Ok(key),
-            SamlKeyState::Active => Err(KeyRotationError::ActiveKey {
+            SigningKeyState::Published => Ok(key),
+            SigningKeyState::Active => Err(KeyRotationError::ActiveKey {
                 delay: K::RETIREMENT_DELAY,
             }),
         }
@@ -181,9 +181,9 @@ fn key_change<K: SigningKey>(
     precondition: Precondition,
 ) -> DocumentChange {
     let state = if is_active {
-        SamlKeyState::Active
+        SigningKeyState::Active
     } else {
-        SamlKeyState::Published
+        SigningKeyState::Published
     };
     DocumentChange {
         id: DocumentId::new(K::DOCUMENT_KIND, key.id()),

@@ -18,7 +18,7 @@ use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
 use super::provider::oidc_endpoints;
 use castor_audit::AuditAction;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
-use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::saml_key::SigningKeyState;
 use castor_cluster::documents::{Documents, OIDC_KEY};
 use castor_config::LiveConfig;
 use castor_services::{ServiceRegistry, connect};
@@ -35,7 +35,7 @@ struct OidcSigningKey {
 impl OidcSigningKey {
     fn new(kid: String, kind: KeyKind, private_key: String) -> Self {
         let stored = StoredOidcKey {
-            state: SamlKeyState::Published,
+            state: SigningKeyState::Published,
             kid,
             private_key,
         };
@@ -59,11 +59,11 @@ impl SigningKey for OidcSigningKey {
         &self.stored.kid
     }
 
-    fn state(&self) -> SamlKeyState {
+    fn state(&self) -> SigningKeyState {
         self.stored.state
     }
 
-    fn into_text(mut self, state: SamlKeyState) -> String {
+    fn into_text(mut self, state: SigningKeyState) -> String {
         self.stored.state = state;
         self.stored.to_text()
     }
@@ -82,8 +82,8 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
     let to_info = |OidcSigningKey { kind, stored }: &OidcSigningKey| OidcKey {
         kid: stored.kid.clone(),
         state: match stored.state {
-            SamlKeyState::Active => "active".to_owned(),
-            SamlKeyState::Published => "published".to_owned(),
+            SigningKeyState::Active => "active".to_owned(),
+            SigningKeyState::Published => "published".to_owned(),
         },
         algorithm: jwk::algorithm(*kind).to_owned(),
     };
@@ -180,7 +180,7 @@ pub(crate) fn oidc_provider(documents: Option<&Documents>, config: &LiveConfig) 
         addresses: oidc_endpoints(&config.load()),
         signs: keys
             .iter()
-            .any(|key: &OidcSigningKey| key.state() == SamlKeyState::Active),
+            .any(|key: &OidcSigningKey| key.state() == SigningKeyState::Active),
     }
 }
 

@@ -16,7 +16,7 @@ use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
 use castor_api::saml::{SamlKeyInfo, SamlKeysChanged, SamlPreview, SamlReport};
 use castor_audit::AuditAction;
 use castor_cluster::documents::SAML_KEY;
-use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
 use castor_metadata::SpLookupError;
 use castor_services::registry::RegistrySnapshot;
 use castor_services::{RegisteredService, ServiceRegistry};
@@ -82,11 +82,11 @@ impl SigningKey for SamlSigningKey {
         &self.id
     }
 
-    fn state(&self) -> SamlKeyState {
+    fn state(&self) -> SigningKeyState {
         self.stored.state
     }
 
-    fn into_text(mut self, state: SamlKeyState) -> String {
+    fn into_text(mut self, state: SigningKeyState) -> String {
         self.stored.state = state;
         self.stored.to_text()
     }
@@ -128,7 +128,7 @@ pub(super) async fn add(
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
     let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
     let stored = StoredSamlKey {
-        state: SamlKeyState::Published,
+        state: SigningKeyState::Published,
         certificate: request.certificate,
         private_key: request.private_key,
     };

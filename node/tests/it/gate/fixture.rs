@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::saml_key::SigningKeyState;
 use castor_cluster::documents::{
     DocumentChange, OIDC_KEY, Precondition, SAML_KEY, SERVICE, oidc_key,
 };
@@ -250,7 +250,7 @@ impl GateFixture {
 
     async fn store_keys(&self) {
         let key = oidc_key::StoredOidcKey {
-            state: SamlKeyState::Active,
+            state: SigningKeyState::Active,
             kid: "test".to_owned(),
             private_key: stored_idp_key().private_key.clone(),
         };

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
-use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::saml_key::SigningKeyState;
 use castor_cluster::documents::{DocumentChange, Documents, OIDC_KEY, Precondition};
 use castor_documents::DocumentId;
 use castor_oidc::jwk::{self, Jwk, PrivateJwk};
@@ -225,7 +225,7 @@ impl OidcFixture {
         options.settings.push(public_url);
         let cluster = TestCluster::start(nodes, options).await;
         let key = StoredOidcKey {
-            state: SamlKeyState::Active,
+            state: SigningKeyState::Active,
             kid: "test".to_owned(),
             private_key: include_str!("../../../saml/testdata/idp.key").to_owned(),
         };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
 use castor_cluster::documents::{DocumentChange, Precondition, SAML_KEY};
 use castor_documents::DocumentId;
 use castor_replication::driver::Readiness;
@@ -49,7 +49,7 @@ pub(crate) fn untrusted_key() -> SamlCredential {
 /// Returns the IdP's active signing key.
 pub(crate) fn stored_idp_key() -> StoredSamlKey {
     StoredSamlKey {
-        state: SamlKeyState::Active,
+        state: SigningKeyState::Active,
         certificate: sample!("idp.crt").to_owned(),
         private_key: sample!("idp.key").to_owned(),
     }
@@ -58,7 +58,7 @@ pub(crate) fn stored_idp_key() -> StoredSamlKey {
 /// Returns [`sp_key`] in the form in which the cluster stores keys.
 pub(crate) fn stored_sp_key() -> StoredSamlKey {
     StoredSamlKey {
-        state: SamlKeyState::Published,
+        state: SigningKeyState::Published,
         certificate: sample!("sp.crt").to_owned(),
         private_key: sample!("sp.key").to_owned(),
     }
@@ -67,7 +67,7 @@ pub(crate) fn stored_sp_key() -> StoredSamlKey {
 /// Returns [`untrusted_key`] in the form in which the cluster stores keys.
 pub(crate) fn stored_ec_key() -> StoredSamlKey {
     StoredSamlKey {
-        state: SamlKeyState::Published,
+        state: SigningKeyState::Published,
         certificate: sample!("ec.crt").to_owned(),
         private_key: sample!("ec.key").to_owned(),
     }

@@ -13,7 +13,7 @@ use super::mfa_verify::{MfaForm, handle_mfa_form};
 use super::new_login::clear_new_login_cookie;
 use super::pages::render_login_form;
 use super::passkey::{PasskeyForm, accept_passkey};
-use super::password::{
+use super::password_change::{
     NewPasswordForm, accept_password_change, render_password_form, start_password_change,
 };
 use super::request::{LoginRequest, refuse_login, resolve_login_request, service_parameter};

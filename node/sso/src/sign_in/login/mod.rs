@@ -3,7 +3,7 @@
 //! | modules | subject |
 //! |---|---|
 //! | `accept`, [`upstream`], `duo_callback` | `POST /login`, and the callbacks of IdPs and Duo |
-//! | `password`, `passkey`, `mfa_verify`, `resume` | one form each |
+//! | `password_change`, `passkey`, `mfa_verify`, `resume` | one form each |
 //! | `single_sign_on`, `warn`, `grant` | from an existing session to a ticket |
 //! | `steps`, `complete` | from the first factor to a new session |
 //! | `interrupt`, `duo`, `mfa_prompt`, `idp_redirect`, `idp_failure` | where a login waits or ends |
@@ -32,7 +32,7 @@ mod new_login;
 mod owner;
 mod pages;
 mod passkey;
-mod password;
+mod password_change;
 mod request;
 mod resume;
 mod session;
