@@ -67,6 +67,7 @@ const RENAMED_IN_0_3: ModuleMoves = &[
     ("castor_services::copies", "castor_services::backup"),
     ("castor_sso::factors::day_pass", "castor_sso::factors::bypass_code"),
     ("castor_sso::factors::guesses", "castor_sso::factors::lockout"),
+    ("castor_sso::factors::kinds::key::party", "castor_sso::factors::kinds::key::relying_party"),
     ("castor_sso::factors::namesakes", "castor_sso::factors::name_conflicts"),
     ("castor_sso::factors::owners", "castor_sso::factors::ownership"),
     ("castor_sso::sign_in::gate::program", "castor_sso::sign_in::gate::api_client"),
