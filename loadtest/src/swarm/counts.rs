@@ -2,8 +2,6 @@
 
 use std::ops::AddAssign;
 
-use serde::Serialize;
-
 use super::scenario::MAX_MINUTES;
 use crate::run::build::{as_f64, as_u64};
 use crate::run::rates::entry_or_grow;
@@ -12,7 +10,7 @@ use crate::run::rates::entry_or_grow;
 const MAX_BUCKETS: usize = MAX_MINUTES as usize;
 
 /// Numbers of events.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventCounts {
     /// Sessions that began: TICKET_GRANTING_TICKET_CREATED.
     pub logins: u64,
