@@ -3,11 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
 use super::program::{ExternalProcess, free_ports};
+use super::wait;
 
 /// The account that Castor uses.
 pub(crate) const USER: &str = "castor";
@@ -83,8 +85,17 @@ impl TestDatabase {
         ] {
             command.args(["-c", &setting]);
         }
+        let process = ExternalProcess::start(&command, folder.path(), port);
+        // PostgreSQL opens its port before it accepts sessions.
+        wait::until("PostgreSQL is ready", Duration::from_secs(60), || {
+            let status = fs::read_to_string(data.join("postmaster.pid")).ok()?;
+            status
+                .lines()
+                .any(|line| line.trim() == "ready")
+                .then_some(())
+        });
         Self {
-            process: ExternalProcess::start(&command, folder.path(), port),
+            process,
             port,
             folder,
         }
