@@ -22,6 +22,7 @@ pub mod fields;
 pub mod frame;
 pub mod hello;
 pub mod ids;
+pub mod journal;
 pub mod limits;
 pub mod message;
 pub mod rounds;

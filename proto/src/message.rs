@@ -10,6 +10,7 @@ use crate::codec::{SchemaRead, SchemaWrite};
 use crate::delta::{Entry, ServiceKey, ServiceUse};
 use crate::failures::{self, FailureCounter};
 use crate::ids::{Ballot, ClaimId, Member};
+use crate::journal::JournalReport;
 use crate::limits;
 use crate::rounds::{DigestQuery, DigestResponse, ReplicationPosition};
 use crate::ticket::{TicketKey, TicketKind};
@@ -289,6 +290,9 @@ pub enum PeerMessage {
         /// The counters with the values that the sender has.
         counters: Vec<FailureCounter>,
     },
+    /// The state of the sender's journal. It is sent only to a peer that has announced a journal,
+    /// so it needs no new wire version.
+    Journal(Box<JournalReport>),
 }
 
 /// The three lanes of a link. Each message has its lane, so that claims never wait behind bulk data.
@@ -356,7 +360,8 @@ impl PeerMessage {
             Self::Subscribe { .. }
             | Self::StreamStart { .. }
             | Self::Deltas { .. }
-            | Self::DeltasAck { .. } => Lane::Stream,
+            | Self::DeltasAck { .. }
+            | Self::Journal(_) => Lane::Stream,
             Self::ShardRequest { .. }
             | Self::ShardPart { .. }
             | Self::CompareRequest { .. }
@@ -422,6 +427,7 @@ impl PeerMessage {
                 position, digests, ..
             } => position.is_valid() && digests.is_valid(),
             Self::Failures { counters } => failures::are_valid(counters),
+            Self::Journal(report) => report.is_valid(),
             Self::Stored { .. }
             | Self::Find { .. }
             | Self::Found { entry: None, .. }

@@ -16,7 +16,7 @@ mod common;
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{TicketKey, TicketKind};
 
-use castor_replication::engine::{Command, Reply, TicketStore};
+use castor_replication::engine::{Command, Durability, Reply, TicketStore};
 
 use common::{SingleNode, resident_bytes, session, user_name};
 
@@ -105,6 +105,7 @@ fn main() {
             kind: TicketKind::Tgt,
             hard_expiry: session.body.hard_expiry,
             reason: DestroyReason::Logout,
+            durability: Durability::Journaled,
         };
         assert!(matches!(node.execute(destroy), Reply::Destroyed(_)));
         assert!(node.store.is_destroyed(&key));

@@ -17,11 +17,12 @@ section! {
         /// `end_oldest` ends the oldest session and notifies its services, and `refuse` rejects the
         /// login.
         at_user_limit: SessionLimitPolicy = "end_oldest", Shared;
-        /// With `on-stop`, the nodes save all sessions to disk, encrypted, when `castor shutdown`
-        /// stops the whole cluster, and restore them at the next start.
+        /// With `journal`, each node keeps an encrypted copy of the sessions on disk, and they
+        /// survive a crash or a stop of all nodes. With `on-stop`, they survive only
+        /// `castor shutdown`.
         snapshot: SnapshotMode = "off", Restart;
-        /// How long a node that starts with a session snapshot waits for its peers. It then serves
-        /// without them.
+        /// How long a node that starts with a journal or a snapshot waits for its peers. It then
+        /// serves without them.
         snapshot_wait: ConfigDuration = "1m" in "1s"..="1h", Restart;
     }
     sections {
@@ -89,5 +90,12 @@ impl TicketsConfig {
                 "is longer than tickets.remember_me.max_life; reduce it",
             );
         }
+    }
+}
+
+impl TicketsConfig {
+    /// Returns whether the node keeps a session journal.
+    pub fn has_journal(&self) -> bool {
+        self.snapshot == SnapshotMode::Journal
     }
 }

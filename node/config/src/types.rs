@@ -375,12 +375,14 @@ words! {
 }
 
 words! {
-    /// Whether sessions survive a shutdown of the whole cluster.
-    pub enum SnapshotMode expected "one of \"off\", \"on-stop\"" {
+    /// Whether sessions survive when all nodes stop.
+    pub enum SnapshotMode expected "one of \"off\", \"on-stop\", \"journal\"" {
         /// Sessions are lost.
         Off = "off",
         /// The nodes save the sessions to disk during a cluster shutdown.
         OnStop = "on-stop",
+        /// Each node keeps a journal on disk, so they also survive a crash.
+        Journal = "journal",
     }
 }
 

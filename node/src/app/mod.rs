@@ -13,6 +13,7 @@ mod directories;
 pub mod documents;
 mod generations;
 mod help_desk;
+mod journal;
 pub mod missing_entries;
 mod peer_addresses;
 mod primary_port;
@@ -152,7 +153,7 @@ impl App {
         let [http, ops, admin] = bind_all(&inputs)?;
         let help_desk = help_desk::bind(&config.ops)?;
         let audit = open_audit(&inputs, http.listen(), &clock, &metrics)?;
-        let (replica, stored, voter_file) = open_and_join(&inputs, &clock, &metrics).await?;
+        let (replica, stored, voter_file) = open_and_join(&inputs, &clock, &rng, &metrics).await?;
         let base = BaseComponents {
             handle: replica.handle().clone(),
             network: Some(replica.network()),
@@ -328,6 +329,7 @@ impl App {
         }
         self.ops.stop(Duration::from_secs(1)).await;
         self.snapshots.save().await;
+        journal::sync(&self.config.load(), &self.handle).await;
         self.replica.stop(SHUTDOWN_GRACE).await;
         self.audit.flush(Duration::from_secs(2));
         tracing::info!("stopped");
@@ -351,6 +353,7 @@ impl App {
 async fn open_and_join(
     inputs: &NodeInputs,
     clock: &Clock,
+    rng: &Rng,
     metrics: &Metrics,
 ) -> Result<(RunningReplica, LocalDocuments, VoterFile), AppError> {
     let node = &inputs.loaded.config.node;
@@ -361,8 +364,10 @@ async fn open_and_join(
         .keys
         .check_documents(&stored)
         .map_err(|error| AppError::Configuration(vec![format!("node.state_folder: {error}")]))?;
+    journal::delete_if_disabled(&inputs.loaded.config);
     let replica =
         RunningReplica::start(inputs, metrics.registry(), first_start, voter_file.names()).await?;
+    journal::start(&inputs.loaded.config, replica.handle(), rng)?;
     record_certificate_expiry(inputs, metrics);
     Ok((replica, stored, voter_file))
 }

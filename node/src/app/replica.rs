@@ -133,6 +133,7 @@ pub fn build_replica_parts(
     let host_name = host_name.filter(|advertise| advertise.address().is_none());
     net.advertise_name = host_name.map(ToString::to_string);
     net.zone = config.node.zone_name();
+    net.has_journal = config.tickets.has_journal();
     net.gossip.forget_after = config.cluster.forget_after.0;
     Ok((net, parts))
 }
@@ -155,7 +156,9 @@ fn map_start_error(error: &ClusterStartError) -> AppError {
 /// Returns a callback that applies the configuration to the engine.
 fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
     let (cluster, zone) = (config.cluster.clone(), config.node.zone_name());
-    let wait_for_restore = config.tickets.snapshot == SnapshotMode::OnStop;
+    let wait_for_restore = config.tickets.snapshot != SnapshotMode::Off;
+    let (has_journal, restore_wait) =
+        (config.tickets.has_journal(), config.tickets.snapshot_wait.0);
     let (tuning, voters) = (tuning(config), config.target_voters());
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     Box::new(move |engine: &mut engine::Config| {
@@ -166,6 +169,8 @@ fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) +
         engine.forget_after = micros(cluster.forget_after.0);
 
         engine.wait_for_restore = wait_for_restore;
+        engine.has_journal = has_journal;
+        engine.restore_wait = micros(restore_wait);
         engine.voters = voters;
         engine.max_lifetime_ms = 0;
         engine.tune(tuning);

@@ -6,7 +6,7 @@ use crate::source::{Repository, SourceFile};
 
 /// The crates under `node/`, lowest layer first. Each may depend on the earlier ones, on
 /// `castor-proto` and on `castor-replication`.
-const NODE_CRATES: [&str; 32] = [
+const NODE_CRATES: [&str; 33] = [
     "castor-macros",
     "castor-url",
     "castor-util",
@@ -28,6 +28,7 @@ const NODE_CRATES: [&str; 32] = [
     "castor-ops",
     "castor-web",
     "castor-cluster",
+    "castor-journal",
     "castor-metadata",
     "castor-upstream",
     "castor-preflight",

@@ -87,6 +87,10 @@ pub struct Config {
     /// Whether a node without a donor waits for [`Command::Restore`](crate::Command::Restore)
     /// before it starts. Default false.
     pub wait_for_restore: bool,
+    /// Whether the host stores a journal. Default false.
+    pub has_journal: bool,
+    /// How long a restore waits for missing journals. Default 60 s.
+    pub restore_wait: Micros,
     /// Time limit of a drain (rule 21). Default 15 s.
     pub drain_timeout: Micros,
     /// How long after the last disturbance a difference is reported as a divergence (rule 19).
@@ -182,6 +186,8 @@ impl Config {
             expected_nodes: 0,
             may_start_alone: false,
             wait_for_restore: false,
+            has_journal: false,
+            restore_wait: 60_000 * MS,
             drain_timeout: 15_000 * MS,
             quiet_period: 10_000 * MS,
             wire: version::CURRENT,

@@ -73,6 +73,16 @@ pub struct NewSingleUseTicket {
     pub payload: Payload,
 }
 
+/// Whether the reply to [`Command::Destroy`] waits for the journal. The tombstone is written at
+/// once in both cases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    /// It waits until no restore can undo the change (rule J3).
+    Journaled,
+    /// It waits only for the peers, because a login must not wait for a disk.
+    Replicated,
+}
+
 /// What a request asks the engine to do.
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -132,6 +142,8 @@ pub enum Command {
         hard_expiry: TicketTime,
         /// The reason to record in the tombstone.
         reason: DestroyReason,
+        /// What the reply waits for.
+        durability: Durability,
     },
     /// Ask the other nodes what they know about a reusable ticket.
     Find {
@@ -175,6 +187,10 @@ pub enum Command {
         /// Whether this is the last batch, after which a waiting node starts.
         done: bool,
     },
+    /// Write everything to the journal, before the process exits.
+    SyncJournal,
+    /// Make all starting nodes discard their journals.
+    DiscardJournals,
     /// Return the engine's status.
     Status,
 }
@@ -198,6 +214,8 @@ impl Command {
                 | Self::RecoverVotes(..)
                 | Self::Voters(_)
                 | Self::StartAlone
+                | Self::SyncJournal
+                | Self::DiscardJournals
         )
     }
 }
@@ -217,6 +235,8 @@ pub struct GossipMember {
     pub wire: Option<u16>,
     /// The upgrade state that it announces.
     pub upgrade: UpgradeState,
+    /// Whether it keeps a journal.
+    pub has_journal: bool,
 }
 
 /// An input to the engine.
@@ -246,6 +266,8 @@ pub enum Input {
     Keys(TicketKeys),
     /// Changed settings.
     Tuning(EngineTuning),
+    /// The result of an [`Output::Journal`](crate::Output::Journal).
+    Journal(crate::JournalResponse),
     /// Time has passed.
     Tick,
 }

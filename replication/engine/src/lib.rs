@@ -14,6 +14,7 @@
 //! | [`anti_entropy`] | repair with a hash tree |
 //! | [`bootstrap`] | state transfer to an empty node |
 //! | [`membership`] | failure detection, fencing and draining |
+//! | [`journal`] | the copy on disk, and its restore |
 //! | [`clock`] | clock synchronization |
 //! | [`tickets`] | the operations that requests use |
 //!
@@ -28,6 +29,7 @@ mod clock;
 mod config;
 mod consensus;
 mod input;
+mod journal;
 mod membership;
 mod ops;
 mod output;
@@ -59,8 +61,13 @@ pub use consensus::voters::{
     VoterAction, VoterChangeBlocked, VoterEvent, VoterInput, VoterReplies, VoterStatus,
 };
 pub use input::{
-    Command, GossipMember, Input, NewReusableTicket, NewSingleUseTicket, Now, TicketKeys,
+    Command, Durability, GossipMember, Input, NewReusableTicket, NewSingleUseTicket, Now,
+    TicketKeys,
 };
+pub use journal::io::{
+    FoundJournal, JournalRequest, JournalResponse, JournalSection, WriteOutcome, WriteScope,
+};
+pub use journal::status::{ClockProblem, JournalStatus, RestoreStatus, SkipReason};
 pub use membership::reachability::{Connectivity, MfaQuorum, NodeNotice, Reachability, SeedStatus};
 pub use membership::serving_state::{AtomicServingState, ServingState};
 pub use membership::upgrade::UpgradeState;
@@ -85,6 +92,7 @@ use consensus::proposer::ClaimOp;
 use consensus::single_use::SingleUseTickets;
 use consensus::vote_recovery::VoteMemory;
 use consensus::voters::Reconfiguration;
+use journal::Journal;
 use membership::drain::DrainState;
 use membership::peers::PeerTable;
 use store::failures::FailureGossip;
@@ -147,6 +155,7 @@ pub struct Engine {
     piggyback: PiggybackQueue,
     bootstrap: Bootstrap,
     donor: Donor,
+    journal: Journal,
     drain: DrainState,
     logout_owners: LogoutOwners,
     lost_streams: LostStreams,
@@ -204,6 +213,7 @@ impl Engine {
             stream: DeltaLog::new(config.max_log_deltas),
             bootstrap: Bootstrap::new(now.mono, config.wait_for_restore),
             donor: Donor::default(),
+            journal: Journal::new(now.mono),
             indexed: IndexedStore::new(Arc::clone(&store), &config, clock.ticket_time(now)),
             votes: VoteMemory::new(config.step_ms),
             voters: Reconfiguration::new(now.mono),
@@ -248,6 +258,7 @@ impl Engine {
             outputs: VecDeque::new(),
         };
         engine.adopt_store();
+        engine.open_journal();
         engine
     }
 
@@ -268,6 +279,7 @@ impl Engine {
         if silence >= PAUSE_THRESHOLD {
             stats::increment(&self.stats.pauses);
             self.emit(EngineEvent::Paused { silence });
+            self.journal.on_pause(now.mono);
             self.bootstrap_after_pause();
         }
         match input {
@@ -285,6 +297,7 @@ impl Engine {
             Input::Notices(notices) => self.on_notices(notices),
             Input::Keys(keys) => self.keys = keys,
             Input::Tuning(tuning) => self.config.tune(tuning),
+            Input::Journal(response) => self.on_journal_response(response),
             Input::Tick => {}
         }
         while let Some(timer) = self.timers.pop_due(now.mono) {
@@ -323,7 +336,7 @@ impl Engine {
     }
 
     fn pending_operations(&self) -> usize {
-        let waiting = self.ack_waits.len() + self.finds.len();
+        let waiting = self.ack_waits.len() + self.finds.len() + self.count_journal_waits();
         self.issues.len()
             + self.claims.len()
             + waiting
@@ -369,9 +382,7 @@ impl Engine {
                 hints,
                 unresolved_hint,
                 claim,
-            } => {
-                self.claim(command_id, key, hints, unresolved_hint, claim);
-            }
+            } => self.claim(command_id, key, hints, unresolved_hint, claim),
             Command::UseOnce {
                 token,
                 acceptors,
@@ -394,9 +405,8 @@ impl Engine {
                 kind,
                 hard_expiry,
                 reason,
-            } => {
-                self.destroy(command_id, key, kind, hard_expiry, reason);
-            }
+                durability,
+            } => self.destroy(command_id, key, kind, hard_expiry, reason, durability),
             Command::Find { key, wait_for_all } => self.find(command_id, key, wait_for_all),
             Command::LogoutsSent { key, services } => {
                 self.record_logouts_sent(command_id, key, services)
@@ -421,10 +431,9 @@ impl Engine {
             }
             Command::FinishUpgrade => self.finish_upgrade(command_id),
             Command::Restore { entries, done } => self.restore(command_id, &entries, done),
-            Command::Status => {
-                let status = Box::new(self.status());
-                self.reply(command_id, Reply::Status(status));
-            }
+            Command::SyncJournal => self.sync_journal(command_id),
+            Command::DiscardJournals => self.discard_journals(command_id),
+            Command::Status => self.reply(command_id, Reply::Status(Box::new(self.status()))),
         }
     }
 
@@ -489,9 +498,7 @@ impl Engine {
                 shard,
                 after,
                 vector,
-            } => {
-                self.on_shard_request(from, rpc, shard, after, &vector);
-            }
+            } => self.on_shard_request(from, rpc, shard, after, &vector),
             PeerMessage::ShardPart { rpc, entries, more } => {
                 self.on_shard_part(from, rpc, entries, more);
             }
@@ -515,6 +522,7 @@ impl Engine {
                 digests,
             } => self.on_round_reply(from, rpc, position, digests),
             PeerMessage::Failures { counters } => self.on_failures(&counters),
+            PeerMessage::Journal(report) => self.on_journal_report(from, *report),
         }
     }
 
@@ -555,6 +563,9 @@ impl Engine {
             Timer::Pace => {}
             Timer::Bootstrap => self.on_bootstrap_timer(),
             Timer::Drain => self.drain_step(),
+            Timer::Journal => self.poll_journal(),
+            Timer::Durability => self.on_durability_timeout(),
+            Timer::RestoredLogouts => self.take_over_ownerless_logouts(),
         }
     }
 
@@ -569,6 +580,7 @@ impl Engine {
         self.update_reachability();
         self.update_notice();
         self.expire_marks();
+        self.poll_journal();
         let next_run = self.now.mono + self.config.ping_interval;
         self.timers.set(next_run, Timer::Housekeeping);
     }

@@ -11,7 +11,10 @@ use castor_proto::time::TicketTime;
 use castor_proto::version::WireVersion;
 use castor_proto::voters::VoterRecord;
 
-use crate::{NodeNotice, ProtocolViolation, Reachability, StartBlocked, UpgradeState, VoteReport};
+use crate::{
+    JournalRequest, JournalStatus, NodeNotice, ProtocolViolation, Reachability, RestoreStatus,
+    StartBlocked, UpgradeState, VoteReport,
+};
 
 use crate::config::Micros;
 
@@ -83,6 +86,9 @@ pub struct Destroyed {
     pub missing: usize,
     /// Whether the session was already destroyed.
     pub already: bool,
+    /// Whether a restore could undo it, because a journal has not confirmed it in time. `missing`
+    /// is then at least 1.
+    pub is_volatile: bool,
 }
 
 /// The result of presenting a refresh token.
@@ -193,6 +199,8 @@ pub struct EngineStatus {
     pub reachability: Reachability,
     /// The size of the ticket store at which logins are refused, bytes.
     pub max_bytes: u64,
+    /// The state of the journal, if it keeps one.
+    pub journal: Option<JournalStatus>,
 }
 
 /// The reply to a command.
@@ -234,6 +242,11 @@ pub enum Reply {
         /// Nodes with an older release, or limited to an older wire version.
         behind: Vec<NodeName>,
     },
+    /// The result of `SyncJournal` or `DiscardJournals`.
+    Journal {
+        /// False if the disk is faulty, or if it is too late to discard.
+        succeeded: bool,
+    },
     /// The result of all other commands.
     Done,
     /// Too many operations are pending.
@@ -265,6 +278,8 @@ pub enum EngineEvent {
     Phase(Phase),
     /// Progress of the bootstrap, once a second.
     BootstrapProgress(BootstrapStatus),
+    /// The progress or result of a restore from the journal.
+    Restore(RestoreStatus),
     /// The node is blocked from becoming ready.
     StartBlocked(StartBlocked),
     /// Empty nodes start a cluster, although an expected node was not reached (rule 40).
@@ -367,6 +382,8 @@ pub enum Output {
     Send(Member, PeerMessage),
     /// Complete the command with this id.
     Reply(u64, Reply),
+    /// Perform I/O on the journal, and return the result as [`Input::Journal`](crate::Input::Journal).
+    Journal(Box<JournalRequest>),
     /// Report an event.
     Event(EngineEvent),
 }

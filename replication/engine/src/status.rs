@@ -4,7 +4,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
 
 use crate::membership::peers::{GossipLiveness, Peer};
-use crate::{Engine, EngineStatus, HostClock, PeerStatus};
+use crate::{Engine, EngineStatus, HostClock, PeerStatus, StartBlocked};
 
 impl Engine {
     /// Names of all peers, alive or not.
@@ -24,6 +24,10 @@ impl Engine {
     pub fn status(&self) -> EngineStatus {
         let head = self.stream.head();
         let mono = self.now.mono;
+        let mut bootstrap = self.bootstrap.status(mono);
+        if self.is_restore_blocked() {
+            bootstrap.blocked.get_or_insert(StartBlocked::Journal);
+        }
         let peers = self.peers.iter().map(|peer| PeerStatus {
             node: peer.member.node.clone(),
             member: Some(peer.member.clone()),
@@ -69,7 +73,7 @@ impl Engine {
             head,
             head_at: self.stream.head_at(),
             peers: peers.collect(),
-            bootstrap: self.bootstrap.status(mono),
+            bootstrap,
             single_use_tickets: self.single_use.len(),
             operations: self.pending_operations(),
             fenced: self.fenced,
@@ -78,6 +82,7 @@ impl Engine {
             wanted_reports: self.wanted_reports(),
             reachability: self.reachability.clone(),
             max_bytes: self.cluster_max_bytes(),
+            journal: self.journal_status(),
         }
     }
 

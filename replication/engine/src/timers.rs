@@ -49,6 +49,12 @@ pub(super) enum Timer {
     Bootstrap,
     /// Check whether the drain is complete.
     Drain,
+    /// The next step of the journal's compaction is due.
+    Journal,
+    /// Timeout for a revocation to become durable.
+    Durability,
+    /// Send the logout requests that were pending when all nodes stopped.
+    RestoredLogouts,
 }
 
 #[derive(Default)]

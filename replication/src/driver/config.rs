@@ -19,6 +19,8 @@ pub struct NetworkConfig {
     pub me: Member,
     /// The zone that this node announces.
     pub zone: Option<ZoneName>,
+    /// Whether it keeps a journal.
+    pub has_journal: bool,
     /// The gossip generation: the wall clock at startup, which increases with every restart.
     pub generation: u64,
     /// Where to listen; port 0 takes a free one.
@@ -57,6 +59,7 @@ impl NetworkConfig {
         Self {
             me,
             zone: None,
+            has_journal: false,
             generation: clock::wall_ms().as_millis(),
             listen,
             advertise,

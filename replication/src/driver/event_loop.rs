@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::handle::{EngineRequest, Job};
 use super::inbox::{EngineInbox, ticket_keys};
+use super::journal::JournalClient;
 use super::transport::{NetEvent, Transport};
 use super::{log, notices};
 use crate::engine::{
@@ -46,6 +47,7 @@ struct EventLoop<'a, T> {
     engine: Engine,
     transport: T,
     events: mpsc::Receiver<NetEvent>,
+    journal: JournalClient,
     inbox: &'a mut EngineInbox,
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
     next_job: u64,
@@ -156,6 +158,7 @@ impl EngineInbox {
             engine,
             transport,
             events,
+            journal: JournalClient::new(self.journal_jobs.clone()),
             inbox: self,
             waiting: HashMap::new(),
             next_job: 0,
@@ -187,26 +190,30 @@ impl<T: Transport> EventLoop<'_, T> {
                 alarm_at = Some(now + delay);
             }
             tokio::select! {
-                            biased;
-                            event = self.events.recv() => match event {
-                                Some(event) => self.handle_net_events(event),
-                                None => break,
-                            },
-                            Some(ring) = self.inbox.keyrings.recv() => self.apply_keyring(ring),
-                            job = self.inbox.jobs.recv() => match job {
-                                Some(job) => self.handle_jobs(job),
-                                None => break,
-                            },
-                            Ok(()) = notes.changed() => {
-                                let notices = notices::read_all(&notes.borrow_and_update());
-                                self.input(Input::Notices(notices));
-                            }
-                            () = &mut alarm => {
-             alarm_at = None;
-             self.input(Input::Tick);
+                biased;
+                event = self.events.recv() => match event {
+                    Some(event) => self.handle_net_events(event),
+                    None => break,
+                },
+                Some(ring) = self.inbox.keyrings.recv() => self.apply_keyring(ring),
+                job = self.inbox.jobs.recv() => match job {
+                    Some(job) => self.handle_jobs(job),
+                    None => break,
+                },
+                Some(response) = self.journal.responses.recv() => self.input(Input::Journal(response)),
+                Ok(()) = notes.changed() => {
+                    let notices = notices::read_all(&notes.borrow_and_update());
+                    self.input(Input::Notices(notices));
+                }
+                () = &mut alarm => {
+                    alarm_at = None;
+                    self.input(Input::Tick);
+                }
             }
-                        }
-            // Keep network traffic from starving requests and key updates.
+            // Keep network traffic from starving the other inputs.
+            if let Ok(response) = self.journal.responses.try_recv() {
+                self.input(Input::Journal(response));
+            }
             if let Ok(job) = self.inbox.jobs.try_recv() {
                 self.handle_jobs(job);
             }
@@ -262,6 +269,7 @@ impl<T: Transport> EventLoop<'_, T> {
         while let Some(output) = self.engine.poll_without_flush() {
             match output {
                 Output::Reply(job, reply) => self.reply(job, reply),
+                Output::Journal(request) => self.journal.submit(*request),
                 Output::Send(..) | Output::Event(_) => self.deferred.push_back(output),
             }
         }
@@ -425,6 +433,7 @@ impl<T: Transport> EventLoop<'_, T> {
             match output {
                 Output::Send(to, message) => outgoing.entry(to).or_default().push(message),
                 Output::Reply(job, reply) => self.reply(job, reply),
+                Output::Journal(request) => self.journal.submit(*request),
                 Output::Event(event) => self.handle_engine_event(event),
             }
         }
@@ -497,6 +506,7 @@ impl<T: Transport> EventLoop<'_, T> {
                 self.transport.report_rejection(&peer, violation.reason())
             }
             EngineEvent::BootstrapProgress(_)
+            | EngineEvent::Restore(_)
             | EngineEvent::StartBlocked(_)
             | EngineEvent::StartsWithoutNodes
             | EngineEvent::Removed {

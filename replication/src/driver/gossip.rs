@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::config::GossipSettings;
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, format_clock,
-    format_phase, format_upgrade,
+    KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE,
+    format_clock, format_phase, format_upgrade,
 };
 use super::gossip_transport::GossipTransport;
 use super::members::{MemberTracker, update_own_state};
@@ -96,8 +96,14 @@ async fn run_once(
         (KEY_WIRE, shared.config.wire.to_string()),
     ];
     let zone = shared.config.zone.iter();
-    let initial_keys = initial_keys
+    // Keys spread in order, so a peer that knows the incarnation also knows about the journal.
+    let journal = shared
+        .config
+        .has_journal
+        .then(|| (KEY_JOURNAL, "1".to_owned()));
+    let initial_keys = journal
         .into_iter()
+        .chain(initial_keys)
         .chain(zone.map(|zone| (KEY_ZONE, zone.to_string())));
     let initial_keys = initial_keys
         .map(|(key, value)| (key.to_owned(), value))

@@ -14,6 +14,8 @@ pub(super) const KEY_INCARNATION: &str = "incarnation";
 pub(super) const KEY_PHASE: &str = "phase";
 pub(super) const KEY_WIRE: &str = "wire";
 pub(super) const KEY_ZONE: &str = "zone";
+/// Present if the node keeps a journal.
+pub(super) const KEY_JOURNAL: &str = "journal";
 /// Four values in milliseconds: the start of ticket time, the host's clock minus ticket time, when
 /// the wall offset was chosen, and that offset.
 pub(super) const KEY_CLOCK: &str = "clock";

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -23,13 +23,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::board::{GossipBoard, GossipNotes};
 use super::clock::Clock;
+use super::journal::{JournalJob, JournalMetrics};
 use super::metrics::ReplicationMetrics;
 use super::reachability_metrics::ReachabilityMetrics;
 use crate::engine::{
     AcceptorSet, AtomicServingState, ClaimOutcome, Command, CreateTicketError, Created, Destroyed,
-    EngineStatus, EngineTuning, Issued, MemberRemoval, NewReusableTicket, NewSingleUseTicket,
-    OneTimeToken, PAUSE_THRESHOLD, Reachability, Reply, Stats, StoredTicket, TicketStore,
-    TokenRotation, VoteReport,
+    Durability, EngineStatus, EngineTuning, Issued, MemberRemoval, NewReusableTicket,
+    NewSingleUseTicket, OneTimeToken, PAUSE_THRESHOLD, Reachability, Reply, Stats, StoredTicket,
+    TicketStore, TokenRotation, VoteReport,
 };
 
 /// Whether this node serves requests.
@@ -89,6 +90,8 @@ pub(super) struct PublishedState {
     pub(super) advice: OnceLock<String>,
     pub(super) reachability: ArcSwap<Reachability>,
     pub(super) reach_metrics: ReachabilityMetrics,
+    pub(super) journal_metrics: JournalMetrics,
+    pub(super) journal_jobs: Mutex<Option<mpsc::Receiver<JournalJob>>>,
 }
 
 /// A handle to this node's replication. It is cheap to clone.
@@ -413,10 +416,8 @@ impl ReplicationHandle {
     ) -> Result<Destroyed, ReplicationError> {
         if !self.is_authentic(id) && !self.store.has_body(&id.key()) {
             return Ok(Destroyed {
-                services: Vec::new(),
-                acked: 0,
-                missing: 0,
                 already: true,
+                ..Destroyed::default()
             });
         }
         self.destroy_key(id.key(), id.kind().unwrap_or(TicketKind::Tgt), reason)
@@ -444,7 +445,13 @@ impl ReplicationHandle {
             || self.now() + self.max_lifetime_ms(),
             |ticket| ticket.body.hard_expiry,
         );
-        self.write_tombstone(key, kind, hard_expiry, reason).await
+        let durability = match reason {
+            // A login replaces a session, and no login waits for a disk.
+            DestroyReason::Replaced => Durability::Replicated,
+            DestroyReason::Logout | DestroyReason::Operator => Durability::Journaled,
+        };
+        self.write_tombstone(key, kind, hard_expiry, reason, durability)
+            .await
     }
 
     /// Marks a key as destroyed until `hard_expiry`, or until a later expiry that it has already.
@@ -458,12 +465,14 @@ impl ReplicationHandle {
         kind: TicketKind,
         hard_expiry: TicketTime,
         reason: DestroyReason,
+        durability: Durability,
     ) -> Result<Destroyed, ReplicationError> {
         let command = Command::Destroy {
             key,
             kind,
             hard_expiry,
             reason,
+            durability,
         };
         match self.execute(command).await? {
             Reply::Destroyed(destroyed) => Ok(destroyed),
@@ -642,6 +651,7 @@ impl ReplicationHandle {
         self.metrics.refresh(&status, &self.stats, &self.store);
         let seeds = self.board().unreachable_seeds();
         self.shared.reach_metrics.refresh(&status, &seeds);
+        self.shared.journal_metrics.refresh(status.journal.as_ref());
         Ok(())
     }
 
@@ -671,7 +681,7 @@ impl ReplicationHandle {
     }
 }
 
-fn unexpected_reply(reply: &Reply) -> ReplicationError {
+pub(super) fn unexpected_reply(reply: &Reply) -> ReplicationError {
     let kind = std::mem::discriminant(reply);
     // Log reference: cluster/oversize
     tracing::error!(?kind, "the answer to another question");

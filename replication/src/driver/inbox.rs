@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 use super::clock::{Clock, fill_random};
 use super::handle::{Job, NodeMilestones, PublishedState, ReplicationHandle};
+use super::journal::{self, JournalJob, JournalMetrics};
 use super::log;
 use super::metrics::ReplicationMetrics;
 use super::reachability_metrics::ReachabilityMetrics;
@@ -41,6 +42,7 @@ pub(super) struct EngineInbox {
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<NodeMilestones>,
     pub(super) logouts: mpsc::Sender<Entry>,
+    pub(super) journal_jobs: mpsc::Sender<JournalJob>,
     config: Config,
     store: Arc<TicketStore>,
     stats: Arc<Stats>,
@@ -64,6 +66,7 @@ impl EngineInbox {
         metrics.set_ticket_limit(config.max_entries);
         let store = Arc::new(TicketStore::new(parts.digest_key));
         let stats = Arc::new(Stats::default());
+        let (journal_jobs, journal_queue) = mpsc::channel(journal::MAX_QUEUED_REQUESTS);
         let shared = Arc::new(PublishedState {
             node: parts.node,
             serving_state: AtomicServingState::new(clock.mono()),
@@ -74,6 +77,8 @@ impl EngineInbox {
             readiness_blocked: watch::channel(false).0,
             advice: OnceLock::new(),
             reach_metrics,
+            journal_metrics: JournalMetrics::new(&parts.registry)?,
+            journal_jobs: Some(journal_queue).into(),
         });
         let (jobs, job_queue) = mpsc::channel(MAX_QUEUED_JOBS);
         let (keyring_tx, keyrings) = mpsc::channel(4);
@@ -101,6 +106,7 @@ impl EngineInbox {
             clock,
             progress,
             logouts,
+            journal_jobs,
             config,
             store,
             stats,

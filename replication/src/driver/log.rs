@@ -2,7 +2,9 @@
 
 use castor_proto::ids::Member;
 
-use crate::engine::{EngineEvent, Reachability, StartBlocked, UpgradeState};
+use crate::engine::{
+    EngineEvent, Reachability, RestoreStatus, SkipReason, StartBlocked, UpgradeState,
+};
 
 fn log_removed(member: &Member, here: bool) {
     tracing::info!(
@@ -89,6 +91,21 @@ fn log_start_blocked(blocked: StartBlocked) {
     );
 }
 
+fn log_restore(status: &RestoreStatus) {
+    match status {
+        RestoreStatus::WaitingForJournals(_) | RestoreStatus::WaitingForClock(_) => {
+            // Log reference: cluster/journal-wait | All nodes were down, and one has not returned, or the clocks are wrong | Start that node, or
+            // set the clocks. `castor start-alone` ends the wait
+            tracing::warn!(reason = %status, "the sessions cannot be restored yet");
+        }
+        RestoreStatus::Skipped(reason) if *reason != SkipReason::PeerIsServing => {
+            // Log reference: cluster/journal-skipped | The field `reason` says why | None. Users log in again, unless a peer restores its journal
+            tracing::warn!(%reason, "the sessions in this node's journal are not restored");
+        }
+        _ => tracing::info!("{status}"),
+    }
+}
+
 pub(super) fn log_event(event: &EngineEvent) {
     match event {
         // Log reference: cluster/pause | The machine was suspended, swapped out or starved of CPU | Give it dedicated memory and CPUs, and
@@ -108,6 +125,7 @@ pub(super) fn log_event(event: &EngineEvent) {
         ),
         EngineEvent::Bootstrapped(status) => log_bootstrapped(status),
         EngineEvent::StartBlocked(blocked) => log_start_blocked(*blocked),
+        EngineEvent::Restore(status) => log_restore(status),
         EngineEvent::StartsWithoutNodes => log_start_without_nodes(),
         EngineEvent::Drained => tracing::info!("drained"),
         EngineEvent::Upgrade(state) => log_upgrade(*state),

@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, parse_clock,
-    parse_phase, parse_upgrade,
+    KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE,
+    parse_clock, parse_phase, parse_upgrade,
 };
 use super::shared::{MemberInfo, NetworkState};
 use super::transport::NetEvent;
@@ -144,6 +144,7 @@ impl MemberTracker {
             zone: info.zone.clone(),
             wire: info.wire.as_deref().and_then(parse_max_version),
             upgrade: info.upgrade,
+            has_journal: info.has_journal,
         };
         let gossip = members.iter().map(summarize).collect();
         self.shared.members.send_replace(members);
@@ -316,6 +317,7 @@ fn parse_member(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
         address: id.gossip_advertise_addr,
         alive: true,
         phase: state.get(KEY_PHASE).and_then(parse_phase),
+        has_journal: state.get(KEY_JOURNAL).is_some(),
         zone: state
             .get(KEY_ZONE)
             .and_then(|zone| ZoneName::parse(zone).ok()),

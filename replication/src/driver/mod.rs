@@ -36,6 +36,7 @@ mod half_open;
 mod handle;
 mod hello;
 mod inbox;
+mod journal;
 mod lane;
 mod last_heard;
 mod link;
@@ -83,6 +84,7 @@ pub use config::NetworkConfig;
 pub use handle::{
     NodeMilestones, Readiness, ReplicationError, ReplicationHandle, logout_deliveries,
 };
+pub use journal::JournalJob;
 pub use link_metrics::LinkMetrics;
 pub use lookup::TicketLookup;
 pub use metrics::{ReplicationMetrics, member_state_label};

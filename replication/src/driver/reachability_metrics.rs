@@ -45,7 +45,7 @@ impl DynamicGauges {
     }
 }
 
-fn register<M: Collector + Clone + 'static>(
+pub(super) fn register<M: Collector + Clone + 'static>(
     registry: &Registry,
     metric: prometheus::Result<M>,
 ) -> prometheus::Result<M> {

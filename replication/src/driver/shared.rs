@@ -47,6 +47,8 @@ pub struct MemberInfo {
     pub phase: Option<Phase>,
     /// The zone that it publishes.
     pub zone: Option<ZoneName>,
+    /// Whether it keeps a journal.
+    pub has_journal: bool,
     /// The wire versions it speaks, as text.
     pub wire: Option<String>,
     /// Its published clock state.

@@ -10,6 +10,8 @@
 //! not saved.
 //!
 //! If a step fails, the sessions are lost, the reason is logged, and the node still starts.
+//!
+//! A node with a journal writes no snapshot, but restores one that it finds.
 
 mod file;
 
@@ -97,7 +99,7 @@ pub struct SessionSnapshots {
     handle: ReplicationHandle,
     rng: Rng,
     path: PathBuf,
-    enabled: bool,
+    mode: SnapshotMode,
     restore_timeout: Duration,
     drain_timeout: Duration,
 }
@@ -109,7 +111,7 @@ impl SessionSnapshots {
             handle,
             rng,
             path: config.node.state_folder.join("sessions"),
-            enabled: config.tickets.snapshot == SnapshotMode::OnStop,
+            mode: config.tickets.snapshot,
             restore_timeout: config.tickets.snapshot_wait.0,
             drain_timeout: config.cluster.drain_timeout.0,
         }
@@ -189,7 +191,7 @@ impl SessionSnapshots {
                 "the sessions are kept until the cluster is started again"
             ),
             Ok(None) => {}
-            Err(error) if self.enabled => {
+            Err(error) if self.mode == SnapshotMode::OnStop => {
                 tracing::warn!(error = format!("{error:#}"), "the sessions are not kept");
             }
             Err(error) => tracing::warn!(
@@ -222,7 +224,7 @@ impl SessionSnapshots {
         .await
         .context("not every node has stopped")?;
         // A node that never bootstrapped has nothing new, and may still have the previous snapshot.
-        if !self.enabled || !self.handle.progress().borrow().bootstrapped {
+        if self.mode != SnapshotMode::OnStop || !self.handle.progress().borrow().bootstrapped {
             return Ok(None);
         }
         let (now, wall_time) = (self.handle.now(), self.handle.wall_now());
@@ -259,7 +261,7 @@ impl SessionSnapshots {
 
     /// Restores the sessions from a snapshot, if possible, and then lets the node start.
     pub async fn restore(self) {
-        let consumed_path = self.path.with_extension("taken");
+        let consumed_path = self.path.with_extension("loading");
         match self.try_restore(&consumed_path).await {
             Ok(Some(count)) => tracing::info!(count, "restored the sessions from before the stop"),
             Ok(None) => {}
@@ -292,7 +294,10 @@ impl SessionSnapshots {
             self.wait_for_peer_restore().await;
             return Ok(None);
         };
-        ensure!(self.enabled, "tickets.snapshot is not `on-stop` any more");
+        ensure!(
+            self.mode != SnapshotMode::Off,
+            "tickets.snapshot is not `on-stop` any more"
+        );
         let SnapshotHeader {
             stop_id,
             members,
@@ -379,7 +384,7 @@ impl SessionSnapshots {
     /// Keeps a node without a snapshot from starting an empty cluster while its peers restore
     /// theirs.
     async fn wait_for_peer_restore(&self) {
-        if !self.enabled {
+        if self.mode != SnapshotMode::OnStop {
             return;
         }
         let mut notes = self.handle.board().peer_notes();

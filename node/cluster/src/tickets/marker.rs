@@ -2,15 +2,22 @@
 //!
 //! A marker is a tombstone without a ticket, and its expiry encodes the time. Expiries are joined by their maximum, so nodes of
 //! every release replicate markers, and a full store still accepts them.
+//!
+//! Markers are not journaled. A restore may recover only some tombstones, and a pending login must
+//! not find its witness without its revocation.
 
-use castor_proto::delta::DestroyReason;
+use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::ticket::{TicketKey, TicketKind};
 use castor_proto::time::TicketTime;
+use castor_replication::engine::Durability;
 
 use super::{Replica, TicketError};
 
 /// How long a marker is kept. This is part of the stored format.
 pub const MARKER_LIFETIME_MS: u64 = 2 * 3_600_000;
+
+/// How far a marker may be ahead of this node's ticket time.
+const MAX_LEAD_MS: u64 = 60_000;
 
 /// The name of a replicated timestamp.
 #[derive(Debug, Clone, Copy)]
@@ -25,6 +32,13 @@ impl Marker {
         let mut key = [0; 16];
         hasher.finalize_xof().fill(&mut key);
         Self(TicketKey(key))
+    }
+
+    /// Returns whether an entry has the form of a marker.
+    pub fn matches(entry: &Entry, now: TicketTime) -> bool {
+        entry.kind == TicketKind::Pgt
+            && entry.body.is_none()
+            && entry.hard_expiry <= now + MARKER_LIFETIME_MS + MAX_LEAD_MS
     }
 }
 
@@ -47,7 +61,13 @@ impl Replica {
             .map_or(TicketTime::ZERO, |time| time + 1);
         let expiry = self.now().max(next) + MARKER_LIFETIME_MS;
         self.handle
-            .write_tombstone(marker.0, TicketKind::Pgt, expiry, DestroyReason::Operator)
+            .write_tombstone(
+                marker.0,
+                TicketKind::Pgt,
+                expiry,
+                DestroyReason::Operator,
+                Durability::Replicated,
+            )
             .await?;
         Ok(())
     }

@@ -37,6 +37,7 @@ async fn start_with_dead_node() -> TestCluster {
             zone: None,
             wire: None,
             upgrade: Default::default(),
+            has_journal: false,
         };
         let dead = GossipMember {
             member: failed.clone(),
@@ -45,6 +46,7 @@ async fn start_with_dead_node() -> TestCluster {
             zone: None,
             wire: None,
             upgrade: Default::default(),
+            has_journal: false,
         };
         let gossip = NetEvent::Gossip(vec![alive, dead]);
         cluster.nodes[node].inject.send(gossip).await.unwrap();

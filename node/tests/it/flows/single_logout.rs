@@ -269,6 +269,7 @@ async fn peer_takes_over_when_logout_owner_dies() {
             zone: None,
             wire: None,
             upgrade: Default::default(),
+            has_journal: false,
         };
         let gossip = NetEvent::Gossip(vec![alive]);
         cluster.nodes[node].inject.send(gossip).await.unwrap();

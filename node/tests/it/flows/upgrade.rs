@@ -33,6 +33,7 @@ async fn gossip_wire_versions(cluster: &TestCluster, wire: [u16; 2]) {
         zone: None,
         wire: Some(wire),
         upgrade: UpgradeState::Open,
+        has_journal: false,
     });
     let gossip = NetEvent::Gossip(others.collect());
     cluster.nodes[0].inject.send(gossip).await.unwrap();

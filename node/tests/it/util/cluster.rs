@@ -323,6 +323,7 @@ impl TestCluster {
                     zone: None,
                     wire: Some(castor_proto::version::CURRENT.number()),
                     upgrade: Default::default(),
+                    has_journal: false,
                 })
                 .collect();
             node.inject.send(NetEvent::Gossip(members)).await.unwrap();

@@ -349,7 +349,10 @@ impl Engine {
             // Positions advance only on completion. If the comparison is aborted, this node must
             // still know that it is behind.
             Some(positions) => self.lost_streams.advance_to(positions),
-            None => self.on_compared(&peer),
+            None => {
+                self.on_revocations_merged(&peer);
+                self.on_compared(&peer);
+            }
         }
         self.repair_if_due(&peer);
     }

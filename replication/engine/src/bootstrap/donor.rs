@@ -109,7 +109,7 @@ impl Engine {
                 .filter(|peer| peer.is_reachable());
             peer.is_none_or(|peer| peer.inbound.started && peer.inbound.applied >= *start)
         });
-        if !is_caught_up {
+        if !self.may_donate_to(from) || !is_caught_up {
             return self.send(
                 from,
                 PeerMessage::ShardPart {

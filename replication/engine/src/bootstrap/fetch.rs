@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
+use castor_proto::journal::RestoreStage;
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::TicketKey;
 
@@ -227,8 +228,10 @@ impl Engine {
         let is_working = !self.bootstrap.is_done() && self.bootstrap.blocked.is_none();
         if is_working && self.now.mono >= self.bootstrap.next_report {
             self.bootstrap.next_report = self.now.mono + PROGRESS_INTERVAL;
-            let status = self.bootstrap.status(self.now.mono);
-            self.emit(EngineEvent::BootstrapProgress(status));
+            if !self.report_restore() {
+                let status = self.bootstrap.status(self.now.mono);
+                self.emit(EngineEvent::BootstrapProgress(status));
+            }
         }
     }
 
@@ -304,6 +307,7 @@ impl Engine {
                     if self.bootstrap.peers_before_pause.is_none() {
                         self.bootstrap.waiting_since = self.now.mono;
                         self.bootstrap.lost_donors = true;
+                        self.postpone_restore();
                     }
                     self.bootstrap.stage = BootstrapStage::Discovering;
                 } else {
@@ -341,10 +345,15 @@ impl Engine {
             return;
         }
         let donors = self.donors();
-        if !donors.is_empty() && self.bootstrap.peers_before_pause.is_some() {
+        if self.restore_stage() == Some(RestoreStage::LoadingSessions) {
+            return;
+        }
+        let has_sessions = self.bootstrap.peers_before_pause.is_some() || self.has_restored();
+        if !donors.is_empty() && has_sessions {
             return self.start_final_comparison(donors);
         }
         if !donors.is_empty() {
+            self.yield_to_donors();
             // The donors' entries must be checked against the donors' ticket time.
             let nodes: Vec<_> = donors.iter().map(|donor| donor.node.clone()).collect();
             if !self.acquire_ticket_time(Some(&nodes)) {
@@ -376,33 +385,43 @@ impl Engine {
         let timed_out = self.is_bootstrap_wait_over()
             && (self.bootstrap.peers_before_pause.is_some() || !self.awaits_dns());
         if timed_out || no_donor_exists {
-            let blocked =
-                self.start_blocked(self.now.mono.saturating_sub(self.bootstrap.waiting_since));
-            let changed = std::mem::replace(&mut self.bootstrap.blocked, blocked) != blocked;
-            if let Some(reason) = blocked {
-                if changed {
-                    self.emit(EngineEvent::StartBlocked(reason));
-                }
-                return;
-            }
-            if self.is_missing_expected_nodes() {
-                self.emit(EngineEvent::StartsWithoutNodes);
-            }
-            let holders: Vec<Member> = self
-                .peers
-                .iter()
-                .filter(|p| p.is_reachable() && p.phase == Some(Phase::Bootstrapping))
-                .map(|p| p.member.clone())
-                .collect();
-            self.start_final_comparison(holders);
+            self.try_start_cluster();
         }
+    }
+
+    /// Starts a cluster with the other starting nodes, unless rule 40 or a restore delays it.
+    fn try_start_cluster(&mut self) {
+        let blocked =
+            self.start_blocked(self.now.mono.saturating_sub(self.bootstrap.waiting_since));
+        let changed = std::mem::replace(&mut self.bootstrap.blocked, blocked) != blocked;
+        if let Some(reason) = blocked {
+            if changed {
+                self.emit(EngineEvent::StartBlocked(reason));
+            }
+            if reason != StartBlocked::UnreachedNodes {
+                self.postpone_restore();
+            }
+            return;
+        }
+        if !self.advance_restore() {
+            return;
+        }
+        if self.is_missing_expected_nodes() && self.restore_stage() != Some(RestoreStage::Active) {
+            self.emit(EngineEvent::StartsWithoutNodes);
+        }
+        let holders = self
+            .peers
+            .iter()
+            .filter(|peer| peer.is_reachable() && self.has_entries_to_join(peer));
+        let holders = holders.map(|peer| peer.member.clone()).collect();
+        self.start_final_comparison(holders);
     }
 
     /// Blocks the bootstrap if the store has outgrown the memory limit, and returns whether it has.
     /// Fetching more could get the process killed, and if the node served, its limit would block
     /// new sessions.
     fn pause_for_memory(&mut self) -> bool {
-        let is_full = self.store_bytes() / 5 * 4 > self.config.max_bytes;
+        let is_full = self.exceeds_own_memory();
         let previous_reason = std::mem::replace(
             &mut self.bootstrap.blocked,
             is_full.then_some(StartBlocked::Memory),
@@ -635,6 +654,9 @@ impl Engine {
 
     fn finish_bootstrap(&mut self) {
         self.acquire_ticket_time(None);
+        if !self.activate_journal() {
+            return;
+        }
         self.bootstrap.stage = BootstrapStage::Done;
         self.bootstrap.shards = None;
         self.bootstrap.last_part_at = BTreeMap::new();

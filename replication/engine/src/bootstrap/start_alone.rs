@@ -1,5 +1,7 @@
 //! Decides whether a node that has found no ready peer may start a cluster (rule 40).
 
+use castor_proto::journal::RestorePolicy;
+
 use crate::config::{MS, Micros};
 use crate::membership::reachability::SeedStatus;
 use crate::{Engine, Reply};
@@ -21,6 +23,8 @@ pub enum StartBlocked {
     UnreachedNodes,
     /// The sessions of the cluster do not fit into its memory limit.
     Memory,
+    /// A restore waits for a journal or for the correct time.
+    Journal,
 }
 
 impl StartBlocked {
@@ -30,6 +34,7 @@ impl StartBlocked {
             Self::Refused => "refused",
             Self::NoMajority => "no_majority",
             Self::Memory => "memory",
+            Self::Journal => "journal",
             Self::UnreachedNodes => "unreached_nodes",
         }
     }
@@ -88,6 +93,7 @@ impl Engine {
     pub(crate) fn allow_start_alone(&mut self, command_id: u64) {
         self.config.may_start_alone = true;
         self.voters.is_started_alone = true;
+        self.raise_restore_policy(RestorePolicy::Proceed);
         self.recheck_bootstrap();
         self.reply(command_id, Reply::Done);
     }

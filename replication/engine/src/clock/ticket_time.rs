@@ -99,6 +99,11 @@ impl TicketClock {
         self.agreed
     }
 
+    /// Gives up an adopted time, so that the node can adopt another before it serves.
+    pub(crate) fn withdraw(&mut self) {
+        self.agreed = false;
+    }
+
     /// Records that the peer's clock read `peer_time` during the last round trip.
     ///
     /// For a short round trip, the reading is assumed to be half a round trip old. A long one is
@@ -260,10 +265,19 @@ impl Engine {
                 .collect(),
             None => self.candidate_offsets(),
         };
+        self.adopt_offsets(offsets, donors.is_some())
+    }
+
+    /// Adopts the time that a restore has chosen.
+    pub(crate) fn adopt_ticket_time(&mut self, time: TicketTime) {
+        self.adopt_offsets(vec![time.signed_millis_since(self.ticket_time())], false);
+    }
+
+    fn adopt_offsets(&mut self, offsets: Vec<i64>, from_donors: bool) -> bool {
         let Some(by_ms) = self.clock.adopt_median(offsets, self.now) else {
             return false;
         };
-        self.wall_clock.rebase(by_ms, donors.is_some());
+        self.wall_clock.rebase(by_ms, from_donors);
         self.single_use.rebase(by_ms);
         self.store.set_clock_base(self.clock.base());
         if by_ms.unsigned_abs() > self.config.tolerance_ms {

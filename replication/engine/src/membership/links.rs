@@ -45,6 +45,7 @@ impl Engine {
         self.record_disturbance();
         self.ping(member);
         self.subscribe(member);
+        self.poll_journal();
         self.recheck_bootstrap();
     }
 
@@ -98,6 +99,7 @@ impl Engine {
             peer.clock = update.clock;
             peer.zone.clone_from(&update.zone);
             peer.gossiped_wire = update.wire;
+            peer.journal.exists = peer.journal.exists.max(Some(update.has_journal));
             let previous_liveness = peer.gossip;
             if !update.alive && previous_liveness != GossipLiveness::Dead {
                 peer.died_at = mono;
@@ -131,6 +133,7 @@ impl Engine {
         }
         let announced = members.iter().map(|update| update.upgrade).max();
         self.advance_upgrade(announced.unwrap_or_default());
+        self.poll_journal();
         self.on_first_gossip();
     }
 

@@ -15,6 +15,7 @@ use castor_proto::version::WireVersion;
 
 use crate::clock::wall_time::HostClock;
 use crate::config::{DelayBounds, MS, Micros};
+use crate::journal::reports::PeerJournal;
 use crate::membership::violations::ViolationCounter;
 use crate::stream::log::{StreamCursor, StreamGap};
 
@@ -113,6 +114,7 @@ pub(crate) struct Peer {
     pub(crate) died_at: Micros,
     pub(crate) outbound: StreamCursor,
     pub(crate) inbound: InboundStream,
+    pub(crate) journal: PeerJournal,
 }
 
 impl Peer {
@@ -146,6 +148,7 @@ impl Peer {
             died_at: 0,
             outbound,
             inbound: InboundStream::default(),
+            journal: PeerJournal::default(),
         }
     }
 

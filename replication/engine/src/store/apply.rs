@@ -26,6 +26,9 @@ impl Engine {
     /// Joins a delta that has passed [`Self::validate_delta`].
     pub(crate) fn apply_validated(&mut self, entry: &Entry, body: DeltaBody) -> JoinEffects {
         let joined = self.indexed.join(entry, body, self.now.mono);
+        if joined.changed {
+            self.journal.record_change(entry.key, self.now.mono);
+        }
         stats::add(&self.stats.services_dropped, joined.services_dropped as u64);
         if joined.decided_conflict {
             self.report_decision_conflict(entry.key);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use castor_proto::ids::Member;
 use castor_proto::ticket::{TicketBody, TicketKey};
 
+use crate::journal::revocation::DurabilityCondition;
 use crate::stream::log::AckWait;
 use crate::timers::Timer;
 use crate::{Created, Destroyed, Engine, EngineEvent, Reply, stats};
@@ -22,7 +23,11 @@ pub(crate) struct AckOp {
 
 pub(crate) enum AwaitedChange {
     Create(Arc<TicketBody>),
-    Destroy { key: TicketKey, already: bool },
+    Destroy {
+        key: TicketKey,
+        already: bool,
+        durability: Option<DurabilityCondition>,
+    },
 }
 
 impl Engine {
@@ -95,23 +100,35 @@ impl Engine {
                 };
                 self.reply(op.command_id, Reply::Created(Ok(created)));
             }
-            AwaitedChange::Destroy { key, already } => {
-                if missing > 0 {
-                    stats::increment(&self.stats.logout_partial);
-                    self.emit(EngineEvent::PartiallyReplicated {
-                        ticket: None,
-                        missing,
-                    });
-                }
+            AwaitedChange::Destroy {
+                key,
+                already,
+                durability,
+            } => {
                 let services = self.store.services(&key);
                 let destroyed = Destroyed {
                     services,
                     acked,
                     missing,
                     already,
+                    is_volatile: false,
                 };
-                self.reply(op.command_id, Reply::Destroyed(destroyed));
+                match durability {
+                    Some(condition) => self.reply_when_durable(op.command_id, destroyed, condition),
+                    None => self.reply_destroyed(op.command_id, destroyed),
+                }
             }
         }
+    }
+
+    pub(crate) fn reply_destroyed(&mut self, command_id: u64, destroyed: Destroyed) {
+        if destroyed.missing > 0 {
+            stats::increment(&self.stats.logout_partial);
+            self.emit(EngineEvent::PartiallyReplicated {
+                ticket: None,
+                missing: destroyed.missing,
+            });
+        }
+        self.reply(command_id, Reply::Destroyed(destroyed));
     }
 }

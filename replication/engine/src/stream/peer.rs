@@ -119,6 +119,10 @@ impl Engine {
             .peers
             .by_member(from)
             .map_or(applied, |peer| peer.inbound.applied);
+        // The sender of a revocation also waits for the journal (rule J3).
+        if entries.iter().any(|entry| entry.destroyed.is_some()) {
+            self.send_journal_report(from);
+        }
         self.send(
             from,
             PeerMessage::DeltasAck {

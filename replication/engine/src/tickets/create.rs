@@ -157,6 +157,11 @@ impl Engine {
         u64::try_from(self.store.gauges().bytes()).unwrap_or(0)
     }
 
+    /// Returns whether a starting node must stop filling its store.
+    pub(crate) fn exceeds_own_memory(&self) -> bool {
+        self.store_bytes() / 5 * 4 > self.config.max_bytes
+    }
+
     /// The size of the store at which new sessions are refused. Every node holds all sessions, so the node with the
     /// least memory sets it.
     pub(crate) fn cluster_max_bytes(&self) -> u64 {

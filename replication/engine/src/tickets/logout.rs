@@ -6,7 +6,7 @@ use castor_proto::ticket::{TicketKey, TicketKind};
 use castor_proto::time::TicketTime;
 
 use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
-use crate::{Engine, Reply};
+use crate::{Durability, Engine, Reply};
 
 impl Engine {
     pub(crate) fn destroy(
@@ -16,6 +16,7 @@ impl Engine {
         kind: TicketKind,
         hard_expiry: TicketTime,
         reason: DestroyReason,
+        durability: Durability,
     ) {
         let already = self.store.is_destroyed(&key);
         let mut entry = Entry::bottom(key, kind, hard_expiry);
@@ -24,7 +25,13 @@ impl Engine {
         let me = self.config.me.clone();
         self.record_logout_owner(key, &me);
         let (required_acks, skipped) = self.peers.required_acks(true);
-        let change = AwaitedChange::Destroy { key, already };
+        let condition = self.write_revocation(key, seq, &required_acks);
+        let durability = condition.filter(|_| durability == Durability::Journaled);
+        let change = AwaitedChange::Destroy {
+            key,
+            already,
+            durability,
+        };
         self.await_acks(
             AckOp {
                 command_id,

@@ -127,13 +127,15 @@ impl Engine {
         self.logout_owners
             .map
             .retain(|_, (_, since)| *since >= cutoff);
-        let orphans = self.logout_owners.owned_by(Some(gone));
-        let ownerless = self
-            .logout_owners
-            .owned_by(None)
-            .into_iter()
-            .take(MAX_OWNERLESS_TAKEOVERS);
-        for key in orphans.into_iter().chain(ownerless) {
+        for key in self.logout_owners.owned_by(Some(gone)) {
+            self.take_over(key);
+        }
+        self.take_over_ownerless_logouts();
+    }
+
+    pub(crate) fn take_over_ownerless_logouts(&mut self) {
+        let ownerless = self.logout_owners.owned_by(None);
+        for key in ownerless.into_iter().take(MAX_OWNERLESS_TAKEOVERS) {
             self.take_over(key);
         }
     }

@@ -15,7 +15,7 @@ use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::ticket::{TicketBody, TicketKey};
 use castor_proto::time::TicketTime;
 
-use crate::{Config, Engine, Reply, TokenRotation};
+use crate::{Config, Durability, Engine, Reply, TokenRotation};
 
 /// The number of the first token.
 const FIRST_TOKEN: u64 = 1;
@@ -87,8 +87,15 @@ impl Engine {
             return self.reply(command_id, Reply::Refreshed(TokenRotation::Ended));
         };
         let Some(next) = current.rotate(presented, ticket_time, &self.config) else {
-            let reason = DestroyReason::Replaced;
-            return self.destroy(command_id, key, entry.kind, entry.hard_expiry, reason);
+            let (reason, durability) = (DestroyReason::Replaced, Durability::Journaled);
+            return self.destroy(
+                command_id,
+                key,
+                entry.kind,
+                entry.hard_expiry,
+                reason,
+                durability,
+            );
         };
         if next != current {
             let mut delta = Entry::bottom(key, entry.kind, entry.hard_expiry);

@@ -15,7 +15,9 @@ pub(crate) use responses::believed_alive;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use castor_engine::{Command, NewReusableTicket, NewSingleUseTicket, Reply, TicketLiveness};
+use castor_engine::{
+    Command, Durability, NewReusableTicket, NewSingleUseTicket, Reply, TicketLiveness,
+};
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{Payload, Pgt, Principal, Pt, TicketKind};
 
@@ -406,6 +408,7 @@ impl Workload {
             kind,
             hard_expiry: session.body.hard_expiry,
             reason: DestroyReason::Logout,
+            durability: Durability::Journaled,
         };
         let alive = believed_alive(world, node);
         self.send(world, node, command, ClientOp::Logout(index, alive));

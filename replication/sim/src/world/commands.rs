@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use castor_engine::{
-    AcceptorSet, ClaimOutcome, Code, Command, Destroyed, Input, NewReusableTicket,
+    AcceptorSet, ClaimOutcome, Code, Command, Destroyed, Durability, Input, NewReusableTicket,
     NewSingleUseTicket, OneTimeToken, Reply, TokenRotation,
 };
 use castor_proto::delta::DestroyReason;
@@ -238,6 +238,7 @@ impl World {
             kind: TicketKind::Tgt,
             hard_expiry,
             reason: DestroyReason::Logout,
+            durability: Durability::Journaled,
         };
         self.command(i, destroy)
     }

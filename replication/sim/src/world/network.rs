@@ -368,6 +368,7 @@ impl World {
                 zone: self.zones[i].clone(),
                 wire: Some(node.wire.number()),
                 upgrade: node.store.upgrade(),
+                has_journal: false,
             })
             .collect();
         self.deliver_members(index, members);

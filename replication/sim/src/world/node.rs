@@ -98,6 +98,7 @@ impl SimNode {
                 }
                 Output::Reply(id, reply) => self.replies.push((id, reply)),
                 Output::Event(event) => self.events.push(event),
+                Output::Journal(_) => {}
             }
         }
         let head = self.engine.stream_head();

@@ -38,6 +38,7 @@ pub(super) fn describe(message: &PeerMessage) -> String {
             format!("part of a shard ({rpc:x}): {entries:?}, more {more}")
         }
         PeerMessage::Failures { counters } => format!("{} counters of failures", counters.len()),
+        PeerMessage::Journal(report) => format!("{report:?}"),
         PeerMessage::CompareRequest { rpc, .. } => format!("compares ({rpc:x})"),
         PeerMessage::CompareReply { rpc, .. } => format!("compared ({rpc:x})"),
         PeerMessage::EntriesRequest { rpc, keys } => {

@@ -311,6 +311,7 @@ fn gossip_alone_does_not_trigger_a_logout_takeover() {
                 zone: None,
                 wire: None,
                 upgrade: Default::default(),
+                has_journal: false,
             }]
         };
         for (node, members) in [
@@ -424,6 +425,7 @@ fn logout_relayed_after_its_owner_crashed_is_taken_over_once() {
                 zone: None,
                 wire: None,
                 upgrade: Default::default(),
+                has_journal: false,
             }]),
         );
         assert!(world.node(1).store.is_destroyed(&session));

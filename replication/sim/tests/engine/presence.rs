@@ -21,6 +21,7 @@ fn gossip(world: &mut World, alive: bool) {
         zone: None,
         wire: None,
         upgrade: Default::default(),
+        has_journal: false,
     });
     world.input(0, Input::Gossip(members.to_vec()));
 }
@@ -91,6 +92,7 @@ fn gossip_without_node_1(world: &mut World) {
         zone: None,
         wire: None,
         upgrade: Default::default(),
+        has_journal: false,
     };
     world.input(0, Input::Gossip(vec![third]));
 }

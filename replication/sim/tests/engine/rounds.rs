@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{Command, Config, EngineEvent, Input, Reply};
+use castor_engine::{Command, Config, Durability, EngineEvent, Input, Reply};
 use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::limits;
 use castor_proto::message::PeerMessage;
@@ -263,6 +263,7 @@ fn missed_logout_is_repaired_shortly_before_expiry() {
                 kind: TicketKind::Tgt,
                 hard_expiry: world.node(0).store.entry(&session).unwrap().hard_expiry,
                 reason: DestroyReason::Logout,
+                durability: Durability::Journaled,
             };
             let command_id = world.command(0, destroy);
             world.wait_for_reply(command_id);

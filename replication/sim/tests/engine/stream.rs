@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{Command, Input, Now, Output, Reply};
+use castor_engine::{Command, Durability, Input, Now, Output, Reply};
 use castor_proto::delta::{DestroyReason, ServiceKey};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketKey, TicketKind};
@@ -444,6 +444,7 @@ fn ticket_batching_yields_to_logins_logouts_and_drain() {
         kind: TicketKind::Tgt,
         hard_expiry: now.wall.to_ticket_time(0) + 28_800_000,
         reason: DestroyReason::Logout,
+        durability: Durability::Journaled,
     };
     let in_flight = |world: &World| world.node(0).engine.tickets_in_flight();
     assert_eq!(in_flight(&world), 0);

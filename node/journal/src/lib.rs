@@ -1,0 +1,17 @@
+//! Stores the session journal. The engine decides what to write and to restore; this crate performs
+//! the I/O on a thread of its own, so that a bad disk blocks nothing else.
+//!
+//! `docs/internals/journal.md` describes the rules and the format.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod database;
+mod error;
+mod folder;
+mod journal;
+mod seal;
+mod worker;
+
+pub use error::JournalError;
+pub use folder::JournalFolder;
+pub use worker::spawn;

@@ -1,0 +1,114 @@
+//! Exchanges [`JournalReport`]s. They go only to peers that have a journal, because an older
+//! release cannot decode them.
+
+use castor_proto::ids::Member;
+use castor_proto::journal::{JournalHealth, JournalReport, RestoreStage};
+use castor_proto::message::PeerMessage;
+
+use crate::Engine;
+use crate::config::{MS, Micros};
+use crate::membership::peers::Peer;
+
+/// How often an unchanged report is repeated, while both nodes are active and otherwise.
+const ACTIVE_INTERVAL: Micros = 5_000 * MS;
+const STARTING_INTERVAL: Micros = 200 * MS;
+
+/// What this node knows about a peer's journal.
+#[derive(Debug, Default)]
+pub(crate) struct PeerJournal {
+    /// `None` until gossip or a report has arrived.
+    pub(crate) exists: Option<bool>,
+    pub(super) report: Option<JournalReport>,
+    pub(super) received_at: Micros,
+    /// The highest [`JournalReport::confirmed`] so far.
+    pub(super) confirmed: Option<u64>,
+    sent: Option<ReportSummary>,
+    sent_at: Micros,
+}
+
+impl PeerJournal {
+    pub(super) fn stage(&self) -> Option<RestoreStage> {
+        self.report.as_ref().map(|report| report.stage)
+    }
+
+    pub(super) fn health(&self) -> Option<JournalHealth> {
+        self.report.as_ref().map(|report| report.health)
+    }
+}
+
+/// The parts of a report whose change is sent at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ReportSummary {
+    stage: RestoreStage,
+    health: JournalHealth,
+    is_confirming: bool,
+}
+
+impl Engine {
+    pub(crate) fn on_journal_report(&mut self, from: &Member, report: JournalReport) {
+        let Some(peer) = self.peers.by_member_mut(from) else {
+            return;
+        };
+        let journal = &mut peer.journal;
+        journal.exists = Some(true);
+        journal.confirmed = journal.confirmed.max(report.confirmed);
+        let is_newer = |known: &JournalReport| known.sequence < report.sequence;
+        if journal.report.as_ref().is_none_or(is_newer) {
+            journal.report = Some(report);
+            journal.received_at = self.now.mono;
+        }
+        self.finish_journal_waits();
+        self.recheck_bootstrap();
+    }
+
+    pub(super) fn send_journal_reports(&mut self) {
+        let health = self.journal_health();
+        let is_due = |peer: &&Peer| {
+            let are_active =
+                self.journal.is_active() && peer.journal.stage() == Some(RestoreStage::Active);
+            let interval = if are_active {
+                ACTIVE_INTERVAL
+            } else {
+                STARTING_INTERVAL
+            };
+            peer.journal.sent != Some(self.summarize_report(&peer.member, health))
+                || peer.journal.sent_at < peer.linked_at
+                || self.now.mono >= peer.journal.sent_at + interval
+        };
+        let due = self.peers.iter().filter(is_due);
+        for member in due.map(|peer| peer.member.clone()).collect::<Vec<_>>() {
+            self.send_journal_report(&member);
+        }
+    }
+
+    pub(crate) fn send_journal_report(&mut self, to: &Member) {
+        let understands = |peer: &Peer| peer.is_reachable() && peer.journal.exists == Some(true);
+        if !self.config.has_journal || !self.peers.by_member(to).is_some_and(understands) {
+            return;
+        }
+        let summary = self.summarize_report(to, self.journal_health());
+        let offer = self.restore_offer();
+        let Some(peer) = self.peers.by_member_mut(to) else {
+            return;
+        };
+        peer.journal.sent = Some(summary);
+        peer.journal.sent_at = self.now.mono;
+        self.journal.report_sequence += 1;
+        let report = JournalReport {
+            sequence: self.journal.report_sequence,
+            stage: summary.stage,
+            health: summary.health,
+            confirmed: summary.is_confirming.then_some(peer.inbound.applied),
+            offer,
+        };
+        self.send(to, PeerMessage::Journal(Box::new(report)));
+    }
+
+    fn summarize_report(&self, to: &Member, health: JournalHealth) -> ReportSummary {
+        ReportSummary {
+            stage: self.journal.restore.stage,
+            health,
+            is_confirming: self.journal_depends_on(to),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Delays the reply to a revocation until no restore can undo it (rule J3), and the exit of a
+//! process until its journal is complete.
+
+use std::task::Poll;
+
+use castor_proto::ids::Member;
+use castor_proto::ticket::TicketKey;
+
+use crate::config::Micros;
+use crate::timers::Timer;
+use crate::{Destroyed, Engine, Reply};
+
+/// What makes a revocation durable: one local write, and a confirmation from each peer.
+pub(crate) struct DurabilityCondition {
+    /// `None` if this node cannot write now.
+    write: Option<u64>,
+    seq: u64,
+    peers: Vec<Member>,
+    deadline: Micros,
+}
+
+struct WaitingRevocation {
+    command_id: u64,
+    result: Destroyed,
+    condition: DurabilityCondition,
+}
+
+struct WaitingSync {
+    command_id: u64,
+    write: u64,
+}
+
+#[derive(Default)]
+pub(super) struct JournalWaits {
+    revocations: Vec<WaitingRevocation>,
+    syncs: Vec<WaitingSync>,
+}
+
+impl Engine {
+    /// Starts to write the tombstone that delta `seq` has published. Returns `None` without a
+    /// journal.
+    pub(crate) fn write_revocation(
+        &mut self,
+        key: TicketKey,
+        seq: u64,
+        peers: &[Member],
+    ) -> Option<DurabilityCondition> {
+        self.config.has_journal.then(|| DurabilityCondition {
+            write: self.start_sync(Some(key)),
+            seq,
+            peers: peers.to_vec(),
+            deadline: self.now.mono + self.config.ack_timeout,
+        })
+    }
+
+    pub(crate) fn reply_when_durable(
+        &mut self,
+        command_id: u64,
+        result: Destroyed,
+        condition: DurabilityCondition,
+    ) {
+        self.timers.set(condition.deadline, Timer::Durability);
+        let revocation = WaitingRevocation {
+            command_id,
+            result,
+            condition,
+        };
+        self.try_finish_revocation(revocation, self.journal_health().is_faulty());
+    }
+
+    pub(crate) fn sync_journal(&mut self, command_id: u64) {
+        match self.start_sync(None) {
+            Some(write) => {
+                let syncs = &mut self.journal.waits.syncs;
+                syncs.push(WaitingSync { command_id, write });
+            }
+            None => self.reply(command_id, Reply::Journal { succeeded: false }),
+        }
+    }
+
+    pub(crate) fn count_journal_waits(&self) -> usize {
+        self.journal.waits.revocations.len() + self.journal.waits.syncs.len()
+    }
+
+    pub(crate) fn on_durability_timeout(&mut self) {
+        let mut revocations = self.journal.waits.revocations.iter();
+        if revocations.any(|revocation| revocation.condition.deadline <= self.now.mono) {
+            self.finish_journal_waits();
+        }
+    }
+
+    pub(super) fn finish_journal_waits(&mut self) {
+        let is_faulty = self.journal_health().is_faulty();
+        let waits = std::mem::take(&mut self.journal.waits);
+        for revocation in waits.revocations {
+            self.try_finish_revocation(revocation, is_faulty);
+        }
+        for sync in waits.syncs {
+            let writer = &self.journal.writer;
+            let succeeded =
+                writer.finished_writes >= sync.write && writer.complete_contents().is_some();
+            if succeeded || is_faulty {
+                self.reply(sync.command_id, Reply::Journal { succeeded });
+            } else {
+                self.journal.waits.syncs.push(sync);
+            }
+        }
+    }
+
+    /// Returns the number of the write that will have the current store, unless none is expected.
+    fn start_sync(&mut self, key: Option<TicketKey>) -> Option<u64> {
+        if !self.journal.is_active() || self.journal_health().is_faulty() {
+            return None;
+        }
+        let write = self.journal.writer.request_sync(key);
+        self.write_journal();
+        Some(write)
+    }
+
+    fn try_finish_revocation(&mut self, mut revocation: WaitingRevocation, is_faulty: bool) {
+        let is_durable = match self.check_durability(&revocation.condition, is_faulty) {
+            Poll::Ready(is_durable) => is_durable,
+            Poll::Pending if self.now.mono >= revocation.condition.deadline => false,
+            Poll::Pending => return self.journal.waits.revocations.push(revocation),
+        };
+        if !is_durable {
+            revocation.result.is_volatile = true;
+            revocation.result.missing = revocation.result.missing.max(1);
+        }
+        self.reply_destroyed(revocation.command_id, revocation.result);
+    }
+
+    /// Waits for every healthy disk, even if another one already makes the revocation partial.
+    fn check_durability(&self, condition: &DurabilityCondition, is_faulty: bool) -> Poll<bool> {
+        let local = match condition.write {
+            Some(write) if self.journal.writer.finished_writes >= write => Poll::Ready(true),
+            Some(_) if !is_faulty => Poll::Pending,
+            _ => Poll::Ready(false),
+        };
+        let mut is_durable = std::task::ready!(local);
+        for member in &condition.peers {
+            is_durable &= std::task::ready!(self.check_confirmation(member, condition.seq));
+        }
+        Poll::Ready(is_durable)
+    }
+
+    fn check_confirmation(&self, member: &Member, seq: u64) -> Poll<bool> {
+        let Some(peer) = self.peers.by_member(member) else {
+            return Poll::Ready(false);
+        };
+        if peer.journal.exists == Some(false) || peer.journal.confirmed >= Some(seq) {
+            return Poll::Ready(true);
+        }
+        let report = peer.journal.report.as_ref();
+        let is_stuck =
+            report.is_some_and(|report| report.confirmed.is_none() && report.health.is_faulty());
+        if is_stuck || !peer.appears_present() {
+            return Poll::Ready(false);
+        }
+        Poll::Pending
+    }
+}

@@ -1,0 +1,450 @@
+//! Decides when to write the journal, and with which header (rules J1, J2, J5 and J7).
+
+use std::collections::BTreeSet;
+
+use castor_proto::ids::{Member, NodeName};
+use castor_proto::journal::{
+    JournalContents, JournalHeader, JournalHealth, MAX_NEVER_SERVED, MAX_ROSTER, RestoreStage,
+};
+use castor_proto::limits::MAX_MEMBERS;
+use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
+
+use super::io::{JournalRequest, JournalSection, WriteOutcome, WriteScope};
+use crate::config::{DelayBounds, MS, Micros};
+use crate::membership::peers::Peer;
+use crate::store::keymap::KeyMap;
+use crate::{Engine, PAUSE_THRESHOLD};
+
+/// Changes are written at the first housekeeping after this delay, so within half a second.
+const WRITE_DELAY: Micros = 250 * MS;
+
+/// An idle node writes this often, to record the time and to notice a bad disk.
+const HEARTBEAT_INTERVAL: Micros = 5_000 * MS;
+
+/// Leaves the CPU and the disk to requests between two steps of a compaction.
+pub(super) const COMPACTION_PAUSE: Micros = 20 * MS;
+
+/// A disk that takes this long is stalled. A large write gets [`STALL_TIME_PER_ENTRY`] on top.
+const STALL_TIME: Micros = 2_000 * MS;
+const STALL_TIME_PER_ENTRY: Micros = 20;
+
+/// The delay before a failed journal is rewritten. It doubles with each failure.
+const RETRY_DELAY: DelayBounds = DelayBounds::new(2_000 * MS, 60_000 * MS);
+
+/// With more unwritten entries than this, the journal is rewritten instead.
+const MAX_DIRTY_KEYS: usize = 1 << 20;
+
+/// The processes without which the journal on disk cannot take part in a restore.
+#[derive(Debug, Clone)]
+enum DiskRoster {
+    Only(BTreeSet<Member>),
+    /// It is not loadable at all.
+    Everyone,
+}
+
+impl Default for DiskRoster {
+    fn default() -> Self {
+        Self::Only(BTreeSet::new())
+    }
+}
+
+impl DiskRoster {
+    fn from_header(header: &JournalHeader) -> Self {
+        let roster = |contents: &JournalContents| contents.roster.iter().cloned().collect();
+        let roster = header.contents.as_ref().map(roster);
+        roster.map_or(Self::Everyone, Self::Only)
+    }
+
+    fn contains(&self, member: &Member) -> bool {
+        match self {
+            Self::Only(roster) => roster.contains(member),
+            Self::Everyone => true,
+        }
+    }
+
+    fn intersect(&mut self, other: Self) {
+        match self {
+            Self::Only(roster) => roster.retain(|member| other.contains(member)),
+            Self::Everyone => *self = other,
+        }
+    }
+}
+
+/// How the stored entries relate to the store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum StoredEntries {
+    /// They are unusable. Changes are not tracked, because a rewrite will copy them.
+    #[default]
+    Outdated,
+    /// A rewrite is copying the store.
+    Partial,
+    /// They are complete, except for the dirty keys.
+    Complete,
+}
+
+struct PendingIo {
+    stalled_at: Micros,
+    write: Option<PendingWrite>,
+}
+
+struct PendingWrite {
+    header: JournalHeader,
+    has_entries: bool,
+    oldest_change: Option<Micros>,
+}
+
+#[derive(Default)]
+pub(super) struct JournalWriter {
+    pending: Option<PendingIo>,
+    dirty: KeyMap<()>,
+    dirty_since: Option<Micros>,
+    entries: StoredEntries,
+    /// Whether revocations may have been lost from the disk. The journal is then not loadable until
+    /// a rewrite has finished.
+    is_invalid: bool,
+    /// The predecessor's header, with its contents for as long as they are kept.
+    pub(super) inherited: JournalHeader,
+    /// The header of the last successful write.
+    stored: Option<JournalHeader>,
+    /// Valid whether or not the pending write reaches the disk.
+    disk_roster: DiskRoster,
+    /// The roster for the next write.
+    roster: BTreeSet<Member>,
+    /// The number of the latest write of entries, and of the latest that has succeeded.
+    started_writes: u64,
+    pub(super) finished_writes: u64,
+    /// Whether the disk may still say that this process has never served.
+    may_deny_serving: bool,
+    next_write_at: Micros,
+    /// Whether a command waits for the next write.
+    is_urgent: bool,
+    /// The current retry delay, from a failure until the journal is whole again.
+    retry_delay: Option<Micros>,
+    retry_at: Micros,
+    pub(super) bytes: u64,
+}
+
+impl JournalWriter {
+    pub(super) fn open(&mut self, now: Micros) -> JournalRequest {
+        self.entries = StoredEntries::Complete;
+        self.start_io(None, now + STALL_TIME);
+        JournalRequest::Open
+    }
+
+    pub(super) fn on_opened(&mut self, header: JournalHeader) {
+        self.pending = None;
+        self.disk_roster = DiskRoster::from_header(&header);
+        let serving_since = self.inherited.serving_since.max(header.serving_since);
+        self.inherited = JournalHeader {
+            serving_since,
+            ..header
+        };
+        if self.entries == StoredEntries::Outdated || self.inherited.contents.is_none() {
+            self.discard();
+        }
+    }
+
+    /// Returns the request, unless the disk is busy.
+    pub(super) fn load(&mut self, section: JournalSection, now: Micros) -> Option<JournalRequest> {
+        self.pending.is_none().then(|| {
+            self.start_io(None, now + STALL_TIME);
+            JournalRequest::Load(section)
+        })
+    }
+
+    pub(super) fn on_loaded(&mut self) {
+        self.pending = None;
+    }
+
+    pub(super) fn mark_dirty(&mut self, key: TicketKey, now: Micros) {
+        if self.entries != StoredEntries::Outdated {
+            self.dirty.insert(key, ());
+            self.dirty_since.get_or_insert(now);
+            if self.dirty.len() > MAX_DIRTY_KEYS {
+                self.invalidate();
+            }
+        }
+    }
+
+    /// Schedules a write at once, and returns its number.
+    pub(super) fn request_sync(&mut self, key: Option<TicketKey>) -> u64 {
+        self.dirty.extend(key.map(|key| (key, ())));
+        self.is_urgent = true;
+        self.started_writes + 1
+    }
+
+    /// Gives up the stored entries.
+    pub(super) fn discard(&mut self) {
+        self.inherited.contents = None;
+        self.entries = StoredEntries::Outdated;
+        self.dirty = KeyMap::default();
+        self.dirty_since = None;
+    }
+
+    /// Gives up stored entries that other journals may rely on.
+    pub(super) fn invalidate(&mut self) {
+        self.discard();
+        self.is_invalid = true;
+    }
+
+    pub(super) fn on_written(&mut self, outcome: WriteOutcome, now: Micros) {
+        let Some(write) = self.pending.take().and_then(|io| io.write) else {
+            return;
+        };
+        if write.has_entries {
+            self.finished_writes = self.started_writes;
+            self.may_deny_serving = false;
+        }
+        if outcome.is_complete && self.entries == StoredEntries::Partial {
+            self.entries = StoredEntries::Complete;
+        }
+        if self.entries == StoredEntries::Complete {
+            self.retry_delay = None;
+        }
+        let pause = if outcome.has_more_work {
+            COMPACTION_PAUSE
+        } else {
+            HEARTBEAT_INTERVAL
+        };
+        self.next_write_at = now + pause;
+        self.bytes = outcome.bytes;
+        self.disk_roster = DiskRoster::from_header(&write.header);
+        self.stored = Some(write.header);
+    }
+
+    pub(super) fn on_failed(&mut self, is_deleted: bool, now: Micros) {
+        let since = self.oldest_change().unwrap_or(now);
+        self.invalidate();
+        self.dirty_since = Some(since);
+        self.pending = None;
+        self.stored = None;
+        if is_deleted {
+            self.disk_roster = DiskRoster::Everyone;
+            self.may_deny_serving = false;
+            self.bytes = 0;
+        }
+        let doubled = self.retry_delay.unwrap_or(0) * 2;
+        let delay = doubled.clamp(RETRY_DELAY.low, RETRY_DELAY.high);
+        self.retry_delay = Some(delay);
+        self.retry_at = now + delay;
+    }
+
+    pub(super) fn record_progress(&mut self, now: Micros) {
+        if let Some(io) = &mut self.pending {
+            io.stalled_at = io.stalled_at.max(now + STALL_TIME);
+        }
+    }
+
+    /// Returns how long the disk has been stalled, if it is.
+    pub(super) fn stalled_for(&self, now: Micros) -> Option<Micros> {
+        now.checked_sub(self.pending.as_ref()?.stalled_at)
+    }
+
+    /// Returns the time of the oldest change that is not on disk.
+    pub(super) fn oldest_change(&self) -> Option<Micros> {
+        let write = self.pending.as_ref().and_then(|io| io.write.as_ref());
+        write
+            .and_then(|write| write.oldest_change)
+            .or(self.dirty_since)
+    }
+
+    /// Returns the contents on disk, if they are this process's and have the whole store.
+    pub(super) fn complete_contents(&self) -> Option<&JournalContents> {
+        let is_complete = self.finished_writes > 0 && self.entries == StoredEntries::Complete;
+        self.stored
+            .as_ref()?
+            .contents
+            .as_ref()
+            .filter(|_| is_complete)
+    }
+
+    fn start_io(&mut self, write: Option<PendingWrite>, stalled_at: Micros) {
+        self.pending = Some(PendingIo { stalled_at, write });
+    }
+
+    fn are_entries_due(&self, now: Micros) -> bool {
+        self.is_urgent
+            || self.entries == StoredEntries::Outdated
+            || now >= self.next_write_at
+            || self.dirty_since.is_some_and(|at| now >= at + WRITE_DELAY)
+    }
+
+    fn write_header(&mut self, header: JournalHeader, now: Micros) -> JournalRequest {
+        self.may_deny_serving = true;
+        self.disk_roster.intersect(DiskRoster::from_header(&header));
+        let write = PendingWrite {
+            header: header.clone(),
+            has_entries: false,
+            oldest_change: None,
+        };
+        self.start_io(Some(write), now + STALL_TIME);
+        JournalRequest::Write(header, WriteScope::HeaderOnly)
+    }
+
+    fn write_entries(&mut self, header: JournalHeader, now: Micros) -> JournalRequest {
+        let keys: Vec<TicketKey> = std::mem::take(&mut self.dirty).into_keys().collect();
+        self.started_writes += 1;
+        self.is_urgent = false;
+        self.disk_roster.intersect(DiskRoster::from_header(&header));
+        let write = PendingWrite {
+            header: header.clone(),
+            has_entries: true,
+            oldest_change: self.dirty_since.take(),
+        };
+        let allowance = STALL_TIME + STALL_TIME_PER_ENTRY * keys.len() as u64;
+        self.start_io(Some(write), now + allowance);
+        if self.entries == StoredEntries::Outdated {
+            self.entries = StoredEntries::Partial;
+            return JournalRequest::Write(header, WriteScope::Rewrite(keys));
+        }
+        JournalRequest::Write(header, WriteScope::Changes(keys))
+    }
+}
+
+/// Returns whether two headers differ in more than their times.
+fn needs_write(stored: Option<&JournalHeader>, next: &JournalHeader) -> bool {
+    fn roster(header: &JournalHeader) -> Option<&[Member]> {
+        Some(&header.contents.as_ref()?.roster)
+    }
+    stored.is_none_or(|stored| {
+        roster(stored) != roster(next)
+            || stored.never_served != next.never_served
+            || stored.members != next.members
+    })
+}
+
+impl Engine {
+    /// Returns whether the peer may be running. Its messages can precede its link and its gossip.
+    pub(super) fn may_be_running(&self, peer: &Peer) -> bool {
+        peer.is_present() || (peer.heard_at > 0 && self.now.mono < peer.heard_at + PAUSE_THRESHOLD)
+    }
+
+    pub(super) fn journal_health(&self) -> JournalHealth {
+        let writer = &self.journal.writer;
+        let is_running = |member: &Member| {
+            let peer = self.peers.by_member(member);
+            peer.is_some_and(|peer| self.may_be_running(peer))
+        };
+        match writer.complete_contents() {
+            _ if writer.retry_delay.is_some() => JournalHealth::Failed,
+            _ if writer.stalled_for(self.now.mono).is_some() => JournalHealth::Stalled,
+            Some(contents) if contents.roster.iter().all(is_running) => JournalHealth::Current,
+            _ => JournalHealth::CatchingUp,
+        }
+    }
+
+    /// Returns whether the journal on disk cannot take part in a restore without this process, and
+    /// will have the current store before that changes.
+    pub(super) fn journal_depends_on(&self, member: &Member) -> bool {
+        let writer = &self.journal.writer;
+        writer.disk_roster.contains(member)
+            && writer.roster.contains(member)
+            && !(writer.may_deny_serving && self.bootstrap.is_done())
+    }
+
+    /// Returns whether this node may send shards to a process (rule J8).
+    pub(crate) fn may_donate_to(&mut self, member: &Member) -> bool {
+        if !self.config.has_journal || self.journal_depends_on(member) {
+            return true;
+        }
+        self.write_journal();
+        self.journal_health().is_faulty()
+    }
+
+    /// Makes this process the journal's writer, and returns whether it may serve (rule J5).
+    pub(crate) fn activate_journal(&mut self) -> bool {
+        if !self.config.has_journal {
+            return true;
+        }
+        if !self.journal.is_active() {
+            if self.journal.restore.stage != RestoreStage::Loaded {
+                self.journal.writer.discard();
+            }
+            self.journal.writer.inherited.serving_since = self.ticket_time();
+            self.set_restore_stage(RestoreStage::Active);
+            self.poll_journal();
+        }
+        self.journal.writer.finished_writes > 0 || self.journal_health().is_faulty()
+    }
+
+    /// Starts a write if one is due and the disk is free.
+    pub(super) fn write_journal(&mut self) {
+        let now = self.now.mono;
+        let is_free = self.journal.writer.pending.is_none() && now >= self.journal.writer.retry_at;
+        self.update_roster(is_free);
+        if !is_free {
+            return;
+        }
+        let (header, is_active) = (self.next_header(), self.journal.is_active());
+        let writer = &mut self.journal.writer;
+        let is_changed = needs_write(writer.stored.as_ref(), &header);
+        if is_active && (is_changed || writer.are_entries_due(now)) {
+            let request = writer.write_entries(header, now);
+            self.request_io(request);
+        } else if is_changed {
+            let request = writer.write_header(header, now);
+            self.request_io(request);
+        }
+    }
+
+    /// Adds the running processes to the roster. Removes the others only if a write that starts now
+    /// leaves the whole store on disk (rule J2).
+    fn update_roster(&mut self, can_write: bool) {
+        let running = self.peers.iter().filter(|peer| self.may_be_running(peer));
+        let running: Vec<Member> = running.map(|peer| peer.member.clone()).collect();
+        let writer = &mut self.journal.writer;
+        // A node that bootstraps, or catches up after a pause, may lack what a dead peer knew
+        // (rule J7).
+        let is_caught_up = self.bootstrap.is_done();
+        if can_write && is_caught_up && writer.entries == StoredEntries::Complete {
+            writer.roster.clear();
+            writer.is_invalid = false;
+        } else if writer.roster.len() + running.len() > MAX_ROSTER {
+            writer.roster.clear();
+            writer.invalidate();
+        }
+        // Nothing has been read from the inherited journal yet, so it depends on no new process.
+        let is_untouched = self.journal.restore.stage <= RestoreStage::Waiting
+            && writer.entries == StoredEntries::Complete;
+        if !is_untouched {
+            writer.roster.extend(running);
+        }
+    }
+
+    fn next_header(&self) -> JournalHeader {
+        let writer = &self.journal.writer;
+        let mut header = writer.inherited.clone();
+        let mut members: BTreeSet<NodeName> = self.known_nodes().into_iter().collect();
+        if !self.bootstrap.is_done() {
+            members.extend(header.members);
+        }
+        header.members = members.into_iter().take(MAX_MEMBERS).collect();
+        if self.journal.is_active() {
+            let contents = self.own_contents(self.ticket_time());
+            header.contents = (!writer.is_invalid).then_some(contents);
+            return header;
+        }
+        if header.never_served.len() == MAX_NEVER_SERVED {
+            header.never_served.remove(0);
+        }
+        header.never_served.push(self.config.me.incarnation);
+        // The peers in a restore may serve its sessions even if this process never does.
+        header.contents = header.contents.and_then(|mut contents| {
+            contents.roster.extend(writer.roster.iter().cloned());
+            contents.roster.sort();
+            contents.roster.dedup();
+            (contents.roster.len() <= MAX_ROSTER).then_some(contents)
+        });
+        header
+    }
+
+    fn own_contents(&self, now: TicketTime) -> JournalContents {
+        JournalContents {
+            writer: self.config.me.incarnation,
+            roster: self.journal.writer.roster.iter().cloned().collect(),
+            written_at: now,
+            written_wall: self.store.to_wall_time(now),
+        }
+    }
+}
