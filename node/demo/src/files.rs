@@ -106,6 +106,10 @@ impl NodeFiles {
         format!("http://127.0.0.1:{}", self.state.ops_port)
     }
 
+    pub(super) fn state_folder(&self) -> PathBuf {
+        self.file_path("state")
+    }
+
     fn file_path(&self, file: &str) -> PathBuf {
         self.folder.join(file)
     }
@@ -394,7 +398,7 @@ fn base_table(
     let mut table: Table = toml::from_str(&params.render()?)?;
     for (key, target) in [
         ("node.demo_folder", dir.to_owned()),
-        ("node.state_folder", node.folder.join("state")),
+        ("node.state_folder", node.state_folder()),
         ("ops.admin_socket", node.admin_socket.clone()),
         ("cluster.ca_file", dir.join("pki/ca.pem")),
         ("cluster.certificate", node.file_path("node.pem")),
@@ -534,6 +538,24 @@ mod tests {
             .configure()
             .unwrap_err();
         assert!(error.to_string().contains("tickets.tgt.idle"), "{error}");
+    }
+
+    #[test]
+    fn fewer_nodes_and_fill_discard_all_journals() {
+        for (count, arguments, kept) in [(3, &[][..], 3), (2, &[], 0), (3, &["--fill", "1"], 0)] {
+            let demo = Fixture::new(arguments);
+            let mut journals = Vec::new();
+            for node in &demo.nodes {
+                let journal = create_private_dir(&node.state_folder())
+                    .unwrap()
+                    .join("journal");
+                std::fs::write(&journal, "").unwrap();
+                journals.push(journal);
+            }
+            crate::journal::discard_if_outdated(&demo.nodes, count, &demo.args).unwrap();
+            journals.retain(|journal| journal.exists());
+            assert_eq!(journals.len(), kept, "{count} nodes, {arguments:?}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! - [`app`]: the sample applications
 //! - [`signing_keys`], [`factor`]: setup for SAML, OIDC and MFA
 //! - [`cluster_json`]: the description of the cluster for scripts
+//! - [`journal`]: the sessions of the previous run
 //! - [`fill`]: synthetic sessions
 //!
 //! All files are in one folder, and nothing is shared with a production installation. A second run
@@ -19,6 +20,7 @@ mod factor;
 mod files;
 mod fill;
 mod http_client;
+mod journal;
 mod login;
 mod nginx;
 mod output;
@@ -165,6 +167,8 @@ impl DemoFolder {
             .collect::<Result<_, _>>()?;
         stop_stale_processes(&dir, &all_nodes).await;
         state.check_ports(count, nginx.is_some())?;
+        journal::discard_if_outdated(&all_nodes, count, args)?;
+        let args = &journal::add_default_setting(args, &state);
         let nodes: Vec<NodeFiles> = all_nodes.into_iter().take(count).collect();
         let web_ca = WebCa::open(&dir.join("web"), &clock)?;
         let host = args.host_name();

@@ -23,7 +23,8 @@ use super::files::NodeFiles;
 use super::http_client::DemoClient;
 use castor_util::clock;
 
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the default of `tickets.snapshot_wait`.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the nodes of an earlier run may drain. Longer than their own drain timeout.
 const STALE_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -64,6 +64,9 @@ pub(super) struct DemoState {
     /// The number of nodes in the latest run. 0 in files of earlier versions.
     #[serde(default)]
     pub(super) started: usize,
+    /// Whether the journal is on unless `--set` says otherwise. False in files of earlier versions.
+    #[serde(default)]
+    pub(super) journal: bool,
     /// Set after the first successful start, because users may rely on the ports from then on.
     #[serde(rename = "up", default = "default_true")]
     ports_are_final: bool,
@@ -122,6 +125,7 @@ impl DemoState {
                     oidc_app_port: 0,
                     nodes: Vec::new(),
                     started: 0,
+                    journal: true,
                     ports_are_final: false,
                 }
             }

@@ -227,6 +227,7 @@ fn mfa_page_works_and_state_survives_demo_restart() {
     let before = metadata(&mut user, &demo.cluster.saml_metadata);
     assert_eq!(metadata(&mut user, &at_root), before);
     let first = demo.cluster.clone();
+    user.log_in(&first, &first.front, &first.app);
 
     let demo = demo.restart_demo();
     let second = &demo.cluster;
@@ -234,4 +235,5 @@ fn mfa_page_works_and_state_survives_demo_restart() {
     assert_eq!(secret(second), secret(&first));
     assert_eq!(second.saml_app, first.saml_app);
     assert_eq!(metadata(&mut user, &second.saml_metadata), before);
+    user.next_ticket(&second.front, &second.app);
 }

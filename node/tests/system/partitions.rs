@@ -130,7 +130,8 @@ fn node_restarted_behind_firewall_is_last_resort() {
     user.log_in(&demo.cluster, &demo.cluster.front, APP);
     relays.isolate(Some(demo.cluster_address(2)));
     demo.kill(2);
-    demo.restart(2);
+    // The node first waits for the journals of its peers.
+    demo.restart_with(2, &[("CASTOR_TICKETS__SNAPSHOT_WAIT", "1s")]);
     demo.wait_ready(2);
     wait_for_primary_port(&demo, 2, false);
     assert_cookie_stays(&demo, 2, &mut user);
