@@ -18,7 +18,6 @@
 
 use std::time::Duration;
 
-use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::ids::NodeName;
 use castor_proto::seal::KeyPurpose;
@@ -151,9 +150,7 @@ impl Replica {
                     .await?;
             }
             DeviceDecision::Denied => {
-                let reason = DestroyReason::Operator;
-                let destroyed = self.handle.destroy_key(id.key(), TicketKind::Pgt, reason);
-                destroyed.await?;
+                self.end_by_key(id.key(), TicketKind::Pgt).await?;
             }
         }
         Ok(true)

@@ -9,7 +9,6 @@
 //! With `offline_access`, a grant has its own session, which survives a logout. Its id is also
 //! derived from the code. Operators see it among the user's sessions, and can end it there.
 
-use castor_proto::delta::DestroyReason;
 use castor_proto::fields::{ExtensionField, Fields, OFFLINE};
 use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketId, TicketKey, TicketKind, random_part};
@@ -175,7 +174,7 @@ impl Tickets {
         let excess = sessions.len().saturating_sub(MAX_OFFLINE_SESSIONS);
         let mut ended = 0;
         for key in sessions.into_iter().take(excess) {
-            match self.end_offline_session(key).await {
+            match self.evict(key).await {
                 Ok(()) => ended += 1,
                 Err(error) => {
                     tracing::warn!(%error, application, "an old session of the service could not be ended")
@@ -310,12 +309,6 @@ impl Tickets {
                 self.end_by_key(id.key(), kind).await?;
             }
         }
-        Ok(())
-    }
-
-    async fn end_by_key(&self, key: TicketKey, kind: TicketKind) -> Result<(), TicketError> {
-        let reason = DestroyReason::Operator;
-        self.handle.destroy_key(key, kind, reason).await?;
         Ok(())
     }
 }

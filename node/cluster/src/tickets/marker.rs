@@ -34,10 +34,12 @@ impl Marker {
         Self(TicketKey(key))
     }
 
-    /// Returns whether an entry has the form of a marker.
+    /// Returns whether an entry has the form of a marker. Releases before 0.3 revoke grants in the
+    /// same form, but usually with a later expiry.
     pub fn matches(entry: &Entry, now: TicketTime) -> bool {
         entry.kind == TicketKind::Pgt
             && entry.body.is_none()
+            && entry.destroyed == Some(DestroyReason::Operator)
             && entry.hard_expiry <= now + MARKER_LIFETIME_MS + MAX_LEAD_MS
     }
 }

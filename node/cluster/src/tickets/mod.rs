@@ -23,6 +23,7 @@ mod once;
 pub mod policy;
 mod proxy;
 mod session;
+mod tombstone;
 mod transient;
 
 use std::ops::Deref;

@@ -5,7 +5,6 @@
 //! the same PGT. It ends with its session, or with any PGT that it descends from (rule 14 in
 //! `docs/internals/replication.md`).
 
-use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Pt, TicketId, TicketKey, TicketKind, random_part};
@@ -95,8 +94,7 @@ impl Tickets {
     /// Returns [`TicketError::Unavailable`] if replication is unavailable. The PGT then lasts until
     /// its session ends, but no service has its id.
     pub async fn revoke_pgt(&self, id: &TicketId) -> Result<(), TicketError> {
-        self.handle.destroy(id, DestroyReason::Operator).await?;
-        Ok(())
+        self.evict(id.key()).await
     }
 
     /// Looks up a PGT. Returns `None` if it has ended. The caller must check its session.

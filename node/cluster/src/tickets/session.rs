@@ -362,7 +362,7 @@ impl Tickets {
         if matches!(lookup, TicketLookup::Destroyed | TicketLookup::Expired) {
             return Ok(EndedSession {
                 existed: false,
-                unacknowledged: 0,
+                unacknowledged: self.confirm_tombstone(id.key()).await?,
                 visited: VisitedServices::new(),
             });
         }
