@@ -10,6 +10,8 @@ mod error;
 mod folder;
 mod journal;
 mod seal;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub use error::JournalError;

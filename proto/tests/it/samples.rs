@@ -8,6 +8,10 @@ use castor_proto::failures::{FailureCount, FailureCounterId, FailureKey, minute_
 use castor_proto::fields::{ExtensionField, Fields};
 use castor_proto::hello::{ClusterTag, Hello, HelloAccepted, HelloRefusal, HelloResponse};
 use castor_proto::ids::{Ballot, ClaimId, Incarnation, Member, NodeName};
+use castor_proto::journal::{
+    JournalContents, JournalHeader, JournalHealth, JournalReport, RestoreOffer, RestorePolicy,
+    RestoreStage,
+};
 use castor_proto::message::{DigestComparison, PeerMessage, Phase, Vote, VoteRefusal, VoteRequest};
 use castor_proto::rounds::{
     BucketCursor, BucketDigests, DigestQuery, DigestResponse, ReplicationPosition, ShardCursor,
@@ -435,7 +439,43 @@ pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
             reply(DigestResponse::States(vec![0, u128::MAX])),
         ),
         ("failures", failures()),
+        ("journal", journal_report()),
     ]
+}
+
+fn journal_report() -> PeerMessage {
+    let (now, node) = (
+        TicketTime::from_millis(1_795_000_000_000),
+        NodeName::parse("cas2").unwrap(),
+    );
+    let contents = JournalContents {
+        writer: Incarnation([1; 16]),
+        roster: vec![Member {
+            node: node.clone(),
+            incarnation: Incarnation([2; 16]),
+        }],
+        written_at: now + 1,
+        written_wall: now.to_wall_time(2),
+    };
+    let header = JournalHeader {
+        contents: Some(contents),
+        never_served: vec![Incarnation([3; 16])],
+        serving_since: now,
+        members: vec![node],
+    };
+    PeerMessage::Journal(Box::new(JournalReport {
+        sequence: 300,
+        stage: RestoreStage::Skipped,
+        health: JournalHealth::Failed,
+        confirmed: Some(7),
+        offer: Some(RestoreOffer {
+            header,
+            policy: RestorePolicy::Discard,
+            host_time: now.to_wall_time(3),
+            uptime_ms: 900,
+            ticket_time: Some(now + 4),
+        }),
+    }))
 }
 
 fn failures() -> PeerMessage {
