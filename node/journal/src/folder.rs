@@ -130,23 +130,19 @@ impl JournalFolder {
         parse_stamp(&bytes).ok_or(JournalError::Outdated)
     }
 
-    pub(crate) fn create_stamp(&self, commit: CommitId) -> io::Result<()> {
-        let file = self.create(STAMP)?;
-        self.update_stamp(commit)?;
-        file.sync_all()?;
-        self.handle.sync_all()
+    pub(crate) fn create_stamp(&self, commit: CommitId) -> io::Result<Stamp> {
+        let stamp = Stamp(self.create(STAMP)?);
+        stamp.update(commit)?;
+        stamp.0.sync_all()?;
+        self.handle.sync_all()?;
+        Ok(stamp)
     }
 
-    /// Records a durable commit. SQLite takes a damaged log for an unwritten one, and the stamp
-    /// tells them apart. It needs no sync, because it may lag.
-    pub(crate) fn update_stamp(&self, commit: CommitId) -> io::Result<()> {
-        let text = format!(
-            "{STAMP_PREFIX} {} {:020}\n",
-            hex::encode(commit.journal),
-            commit.number
-        );
-        let file = File::options().write(true).open(self.path.join(STAMP))?;
-        file.write_all_at(text.as_bytes(), 0)
+    pub(crate) fn open_stamp(&self) -> io::Result<Stamp> {
+        File::options()
+            .write(true)
+            .open(self.path.join(STAMP))
+            .map(Stamp)
     }
 
     fn create(&self, name: &str) -> io::Result<File> {
@@ -165,6 +161,19 @@ impl JournalFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             _ => fs::remove_file(path),
         }
+    }
+}
+
+/// The stamp stays open, so that writes continue when the process is out of file descriptors.
+pub(crate) struct Stamp(File);
+
+impl Stamp {
+    /// Records a durable commit. SQLite takes a damaged log for an unwritten one, and the stamp
+    /// tells them apart. It needs no sync, because it may lag.
+    pub(crate) fn update(&self, commit: CommitId) -> io::Result<()> {
+        let (journal, number) = (hex::encode(commit.journal), commit.number);
+        let text = format!("{STAMP_PREFIX} {journal} {number:020}\n");
+        self.0.write_all_at(text.as_bytes(), 0)
     }
 }
 

@@ -19,7 +19,7 @@ use castor_replication::engine::{JournalSection, TicketStore, WriteOutcome, Writ
 use castor_util::clock::Rng;
 
 use crate::database::{Database, Table};
-use crate::folder::CommitId;
+use crate::folder::{CommitId, Stamp};
 use crate::{JournalError, JournalFolder, seal};
 
 const SECTIONS: [JournalSection; 2] = [JournalSection::Revocations, JournalSection::Sessions];
@@ -138,7 +138,8 @@ pub(crate) struct Journal {
     compaction: Option<Compaction>,
     is_complete: bool,
     has_garbage: bool,
-    /// Set by the first write.
+    /// These two are set by the first write.
+    stamp: Option<Stamp>,
     inodes: Option<Vec<u64>>,
 }
 
@@ -199,6 +200,7 @@ impl Journal {
             compaction: None,
             is_complete: true,
             has_garbage: true,
+            stamp: None,
             inodes: None,
         }
     }
@@ -258,14 +260,17 @@ impl Journal {
         )?;
         self.database.put(Table::Manifest, 0, &record)?;
         self.database.commit()?;
-        if self.manifest.commit.number == 1 {
-            folder.create_stamp(self.manifest.commit)?;
-        }
+        let commit = self.manifest.commit;
+        let stamp = match self.stamp.take() {
+            Some(stamp) => stamp,
+            None if commit.number == 1 => folder.create_stamp(commit)?,
+            None => folder.open_stamp()?,
+        };
         let (inodes, bytes) = folder.inspect()?;
         if *self.inodes.get_or_insert_with(|| inodes.clone()) != inodes {
             return Err(JournalError::Removed);
         }
-        folder.update_stamp(self.manifest.commit)?;
+        self.stamp.insert(stamp).update(commit)?;
         Ok(WriteOutcome {
             is_complete: self.is_complete,
             has_more_work: self.compaction.is_some() || self.has_garbage,
