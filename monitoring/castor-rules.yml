@@ -112,7 +112,7 @@ groups:
           description: "None of the {{ $value }} nodes of {{ $labels.job }} is ready: no user can log in."
           runbook_url: docs/reference/alerts.md#castordown
 
-      ## One node holds the only copy of all sessions. Do not restart it. Start the other nodes, which copy the sessions from it.
+      ## One node holds the only current copy of all sessions. Do not restart it. Start the other nodes, which copy the sessions from it.
       - alert: CastorOneNodeLeft
         expr: count by (job) (castor_ready == 1) == 1 and count by (job) (instance:castor_up) > 1
         for: 5m
@@ -120,7 +120,7 @@ groups:
           severity: critical
         annotations:
           summary: Only one Castor node is left.
-          description: "One node of {{ $labels.job }} does all the work. If it fails, all users must log in again."
+          description: "One node of {{ $labels.job }} does all the work. If it fails, no user can log in, and without a journal all sessions are lost."
           runbook_url: docs/reference/alerts.md#castoronenodeleft
 
       ## Prometheus cannot reach the node. The process, its host or the network is down, and the other nodes have taken over.
@@ -386,6 +386,7 @@ groups:
       ## | Many users or definitions have vanished from their files at once | Sessions continue, and the last good definitions stay in effect | Repair the file or folder. If the removal was intended, run [`castor config confirm`](../operating/users.md#change-or-remove-a-user) |
       ## | A [directory](../operating/directory.md#failover-and-outages) has been unusable since the node started, or does not return many logged-in users | | Check the setting that `castor status` names. If the users were removed on purpose, run `castor sessions end` for them |
       ## | SAML metadata cannot be refreshed | | See [CastorSamlMetadataNotRenewed](#castorsamlmetadatanotrenewed) |
+      ## | The journal cannot be written | Sessions would not survive a crash of all nodes | See [CastorJournalNotCurrent](#castorjournalnotcurrent) |
       - alert: CastorDegraded
         expr: |
           (castor_degraded == 1)
@@ -395,8 +396,29 @@ groups:
           severity: warning
         annotations:
           summary: A Castor node is running with incomplete data.
-          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, or runs without a directory."
+          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, runs without a directory, or cannot write its journal."
           runbook_url: docs/reference/alerts.md#castordegraded
+
+      ## The [session journal](../operating/journal.md) is on, but sessions would not survive a crash of all nodes. Logins still work.
+      ## `castor doctor` names the node and the cause.
+      ##
+      ## | cause | remedy |
+      ## |---|---|
+      ## | The disk of `node.state_folder` is full, read-only, failing or frozen | Free some space, or repair the disk. The node needs no restart |
+      ## | Some nodes keep no journal | Set `tickets.snapshot = "journal"` on every node |
+      ## | The disk is too slow for the journal to catch up | Move `node.state_folder` to a faster disk |
+      # One bad journal shows on every node, so the alert is about the cluster. A broken link has its own alert.
+      - alert: CastorJournalNotCurrent
+        expr: |
+          group by (job) (castor_journal_survives_crash == 0 and castor_journal_enabled == 1 and castor_ready == 1)
+          unless on (job) (job:castor_links_down:max or instance:castor_isolated)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Sessions would not survive a crash of all Castor nodes.
+          description: "A node of {{ $labels.job }} has no current session journal. castor doctor names it."
+          runbook_url: docs/reference/alerts.md#castorjournalnotcurrent
 
       ## The node cannot [refresh SAML metadata](../operating/saml.md#fetch-saml-metadata). The server does not respond, or the document is older
       ## than the previous one, has expired, or is signed with another key. `castor saml list` on the node shows the cause, and when the

@@ -344,3 +344,50 @@ tests:
         exp_samples:
           - {labels: '{alertname="CastorUpstreamMetadataNotRenewed",severity="warning"}', value: 1}
           - {labels: '{alertname="CastorUpstreamCertificateExpires",severity="warning"}', value: 1}
+
+  - name: the journal is off
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="a"}', values: '0+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="a"}', values: '0+0x40'}
+      - {series: 'up{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="b"}', values: '0+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="b"}', values: '0+0x40'}
+    promql_expr_test:
+      - {eval_time: 30m, expr: *firing, exp_samples: []}
+
+  - name: a journal catches up, and later stays behind
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="a"}', values: '0+0x4 1+0x4 0+0x19 1+0x10'}
+      - {series: 'up{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="b"}', values: '0+0x4 1+0x4 0+0x19 1+0x10'}
+    promql_expr_test:
+      - {eval_time: 24m, expr: *firing, exp_samples: []}
+      - {eval_time: 26m, expr: *firing, exp_samples: [{labels: '{alertname="CastorJournalNotCurrent",severity="warning"}', value: 1}]}
+      - {eval_time: 32m, expr: *firing, exp_samples: []}
+
+  - name: a broken link hides the state of a journal
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="a"}', values: '0+0x40'}
+      - {series: 'up{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_journal_enabled{job="castor",instance="b"}', values: '1+0x40'}
+      - {series: 'castor_journal_survives_crash{job="castor",instance="b"}', values: '0+0x40'}
+      - {series: 'castor_cluster_peer_reachable{job="castor",instance="a",peer="b"}', values: '0+0x40'}
+      - {series: 'castor_node_info{job="castor",instance="a",name="a"}', values: '1+0x40'}
+      - {series: 'castor_node_info{job="castor",instance="b",name="b"}', values: '1+0x40'}
+    promql_expr_test:
+      - {eval_time: 30m, expr: *firing, exp_samples: [{labels: '{alertname="CastorPeerDead",severity="warning"}', value: 1}]}

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::journal::{CrashSafety, JournalInfo, RestoreInfo};
+
 /// `GET /status` and `GET /admin/v1/status`. An overloaded node omits most fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -73,12 +75,15 @@ pub struct NodeStatus {
     pub head: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapInfo>,
+    /// Absent for releases that have no journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub journal: Option<JournalInfo>,
     /// Why the status is incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The other nodes.
     pub members: Vec<MemberStatus>,
-    /// What the node has skipped because of errors in files.
+    /// What the node has skipped because of errors in files, and a fault of the journal's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Vec<String>>,
     /// What differs between the nodes.
@@ -87,6 +92,36 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    /// Returns whether the sessions would survive a crash of all nodes, if the node reports it.
+    pub fn crash_safety(&self) -> Option<CrashSafety> {
+        let is_starting = self
+            .bootstrap
+            .as_ref()
+            .is_some_and(|bootstrap| !bootstrap.done);
+        Some(self.journal.as_ref()?.crash_safety(is_starting))
+    }
+
+    /// Returns the progress or result of the journal's restore.
+    pub fn restore(&self) -> Option<&RestoreInfo> {
+        self.journal.as_ref()?.restore.as_ref()
+    }
+
+    /// Returns why the node does not become ready, and the remedy.
+    pub fn explain_block(&self) -> Option<(String, String)> {
+        let bootstrap = self.bootstrap.as_ref()?;
+        if bootstrap.blocked.as_deref() == Some("journal") {
+            let restore = self.restore()?;
+            return Some((
+                format!("the restore is {}", restore.detail),
+                restore.remedy()?,
+            ));
+        }
+        Some((
+            bootstrap.explain_block()?.to_owned(),
+            bootstrap.remedy().to_owned(),
+        ))
+    }
+
     /// Describes [`Self::tokens`] in a sentence.
     pub fn describe_tokens(&self) -> Option<String> {
         let groups: Vec<String> = self
@@ -211,14 +246,14 @@ pub struct BootstrapInfo {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
-    /// `refused`, `no_majority`, `memory` or `unreached_nodes`. Only `unreached_nodes` times out.
+    /// `refused`, `no_majority`, `memory`, `unreached_nodes` or `journal`. Only the last two time out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }
 
 impl BootstrapInfo {
     /// Returns advice on how to resolve [`Self::blocked`].
-    pub fn remedy(&self) -> &'static str {
+    fn remedy(&self) -> &'static str {
         match self.blocked.as_deref() {
             Some("memory") => "Raise the limit, and restart the node",
             _ => {
@@ -228,7 +263,7 @@ impl BootstrapInfo {
     }
 
     /// Describes [`Self::blocked`] in a sentence.
-    pub fn explain_block(&self) -> Option<&'static str> {
+    fn explain_block(&self) -> Option<&'static str> {
         Some(match self.blocked.as_deref()? {
             "refused" => "a peer has refused it, so a cluster exists already",
             "memory" => "the sessions do not fit into its memory limit",

@@ -36,6 +36,7 @@ fn assert_all_types_parse(text: &str) {
     assert_parses::<factors::FactorsCleaned>(text);
     assert_parses::<factors::FactorsRebound>(text);
     assert_parses::<factors::FactorsMoved>(text);
+    assert_parses::<journal::JournalInfo>(text);
     assert_parses::<keys::ClusterKeyList>(text);
     assert_parses::<keys::ClusterKeyInfo>(text);
     assert_parses::<keys::KeyRingExport>(text);

@@ -195,6 +195,8 @@ actions! {
     SamlNamesImported = "SAML2_NAME_IDS_IMPORTED",
     /// An operator made this node ready without its peers.
     NodeStartedAlone = "NODE_STARTED_ALONE",
+    /// An operator made the starting nodes discard their session journals.
+    JournalsDiscarded = "JOURNALS_DISCARDED",
     /// An operator replaced the voter list after the loss of its majority. `what` has the new voters.
     VotersRecovered = "VOTERS_RECOVERED",
     /// An operator rotated the data key.

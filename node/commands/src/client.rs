@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 use super::http::send;
 use super::{CommandError, print_stderr};
 use castor_api::ErrorResponse;
-use castor_api::status::BriefStatus;
+use castor_api::status::{BriefStatus, NodeStatus};
 use castor_config::{self as config, ConfigSources, DEFAULT_ADMIN_SOCKET};
 
 /// Large enough for a backup of all documents.
@@ -104,6 +104,10 @@ impl AdminClient {
 
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.get_with_timeout(path, RESPONSE_TIMEOUT)
+    }
+
+    pub(super) fn status(&self) -> anyhow::Result<NodeStatus> {
+        parse_response(&self.get("/admin/v1/status")?)
     }
 
     pub(super) fn get_with_timeout(&self, path: &str, timeout: Duration) -> anyhow::Result<Value> {

@@ -5,6 +5,7 @@ use clap::Args;
 
 use super::client::{AdminClient, NodeArgs, parse_response};
 use super::{CommandResult, print, print_json, print_stderr};
+use castor_api::journal::CrashSafety;
 use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse};
 
 /// Takes a node out of service: it finishes open requests and accepts no new logins.
@@ -26,12 +27,13 @@ pub(super) struct ResumeArgs {
     node: NodeArgs,
 }
 
-/// Stops all nodes of the cluster together. With `tickets.snapshot`, sessions are restored at the
-/// next start.
+/// Stops all nodes of the cluster together. If `tickets.snapshot` is `journal` or `on-stop`,
+/// sessions are restored at the next start.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  castor shutdown\n\n\
     Each node finishes its open requests and exits. To start the cluster again, run \
-    `systemctl start castor` on all hosts within `tickets.snapshot_wait`. Exit codes: 0 all \
+    `systemctl start castor` on all hosts within `tickets.snapshot_wait`. With `journal`, \
+    the restore needs every node; with `on-stop`, a majority.\n\nExit codes: 0 all \
     nodes are stopping, 1 a node is unreachable and no node stops, 2 usage error.")]
 pub(super) struct ShutdownArgs {
     #[command(flatten)]
@@ -42,12 +44,22 @@ pub(super) struct ShutdownArgs {
 }
 
 pub(super) fn shutdown(args: &ShutdownArgs) -> CommandResult {
-    let response = AdminClient::new(&args.node)?.post("/admin/v1/shutdown", String::new())?;
+    let client = AdminClient::new(&args.node)?;
+    let safety = client.status()?.crash_safety();
+    let response = client.post("/admin/v1/shutdown", String::new())?;
     if args.json {
         return print_json(&response);
     }
     let ShutdownResponse { stopping } = parse_response(&response)?;
     print_stderr(&format!("stopping {}", stopping.join(", ")));
+    match safety {
+        None | Some(CrashSafety::Off | CrashSafety::Starting) => {}
+        // A stopping node finishes its journal.
+        Some(CrashSafety::Safe | CrashSafety::CatchingUp) => {
+            print_stderr("to restore the sessions, start all of these nodes together")
+        }
+        Some(_) => print_stderr("sessions may be lost: not every node has a current journal"),
+    }
     Ok(())
 }
 

@@ -19,6 +19,7 @@ mod factors;
 mod health;
 pub mod http;
 mod import;
+mod journal;
 mod keys;
 mod mail;
 mod manual;
@@ -83,6 +84,7 @@ enum Command {
     Resume(drain::ResumeArgs),
     Shutdown(drain::ShutdownArgs),
     StartAlone(outage::StartAloneArgs),
+    Journal(journal::JournalArgs),
     Voters(voters::VotersArgs),
     Services(services::ServicesArgs),
     Settings(settings::SettingsArgs),
@@ -177,6 +179,7 @@ pub fn main(entry_points: EntryPoints) -> ExitCode {
         Command::Shutdown(args) => drain::shutdown(&args),
         Command::Voters(args) => voters::run(&args),
         Command::StartAlone(args) => outage::start_alone(&args),
+        Command::Journal(args) => journal::run(&args),
         Command::Services(args) => services::run(&args),
         Command::Settings(args) => settings::run(&args),
         Command::Oidc(args) => oidc::run(&args),

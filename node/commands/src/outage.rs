@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::Args;
 
 use super::client::{AdminClient, NodeArgs, parse_response};
-use super::{CommandError, CommandResult, print, print_json};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::journal::JournalState;
 use castor_api::lifecycle::{MAX_QUORUM_OVERRIDE, NodeStateResponse, QuorumOverrideStatus};
 use castor_config::types::ConfigDuration;
 use castor_config::value::SettingValue as _;
@@ -17,6 +18,9 @@ use castor_config::value::SettingValue as _;
 /// A node waits if a peer has rejected it, or if it has not reached the nodes of cluster.expect.
 /// Run this on one node only, and only if the others are lost: it starts a new cluster without
 /// their sessions. Other nodes then sync from this one.
+///
+/// It also ends the wait of a restore for a journal or for the correct time, on all starting nodes.
+/// Sessions may then be lost: they are restored only if no missing journal can have a later logout.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  castor status\n  castor start-alone\n\n\
     Exit codes: 0 the node has started, 1 it could not be queried, 2 usage error, 3 it is still \
@@ -30,7 +34,18 @@ pub(super) struct StartAloneArgs {
 }
 
 pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
-    let response = AdminClient::new(&args.node)?.post("/admin/v1/start-alone", String::new())?;
+    let client = AdminClient::new(&args.node)?;
+    let before = client.status()?;
+    let response = client.post("/admin/v1/start-alone", String::new())?;
+    let has_journal = before
+        .journal
+        .is_some_and(|journal| journal.state != JournalState::Off);
+    if has_journal && before.bootstrap.is_some_and(|bootstrap| !bootstrap.done) {
+        print_stderr("the restore no longer waits, so sessions may be lost");
+        if let Some(restore) = client.status()?.restore() {
+            print_stderr(&restore.detail);
+        }
+    }
     let NodeStateResponse { state } = parse_response(&response)?;
     if args.json {
         print_json(&response)?

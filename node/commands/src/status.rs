@@ -7,6 +7,7 @@ use clap::Args;
 use super::client::{AdminClient, NodeArgs, parse_response};
 use super::table::{self, Column, cell, sanitize};
 use super::{CommandError, CommandResult, print, print_json};
+use castor_api::journal::{RestoreInfo, RestoreState};
 use castor_api::status::{
     BootstrapInfo, BriefStatus, LinkStatus, MemberStatus, NodeStatus, node_sort_key,
 };
@@ -55,10 +56,27 @@ pub(super) fn run(args: &StatusArgs) -> CommandResult {
     }
 }
 
-fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
-    if let Some(reason) = bootstrap.explain_block() {
-        return format!("waiting: {reason}. {}\n", bootstrap.remedy());
+/// Shows what a starting node waits for or how far it is, and the result of a restore.
+fn format_start(status: &NodeStatus) -> String {
+    let bootstrap = status
+        .bootstrap
+        .as_ref()
+        .filter(|bootstrap| !bootstrap.done);
+    if let Some((reason, remedy)) = bootstrap.and(status.explain_block()) {
+        return format!("waiting: {reason}. {remedy}\n");
     }
+    let restore = status
+        .restore()
+        .filter(|restore| restore.state != RestoreState::NotNeeded);
+    let mut out = String::new();
+    out.extend(restore.map(|restore| format!("startup: {}\n", restore.detail)));
+    if !restore.is_some_and(RestoreInfo::replaces_bootstrap) {
+        out.extend(bootstrap.map(format_bootstrap));
+    }
+    out
+}
+
+fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
     let estimate = match bootstrap.seconds_left {
         Some(estimate) => format!("about {estimate:.1} s left"),
         None => "no estimate yet".to_owned(),
@@ -235,13 +253,8 @@ fn render_text(status: &NodeStatus) -> String {
     if let Some(Some(seconds @ 1..)) = status.votes_on_codes_in_seconds {
         out.push_str(&format!("joins the MFA quorum in {seconds} s\n"));
     }
-    if let Some(bootstrap) = status
-        .bootstrap
-        .as_ref()
-        .filter(|bootstrap| !bootstrap.done)
-    {
-        out.push_str(&format_bootstrap(bootstrap));
-    }
+    out.push_str(&format_start(status));
+    out.extend(status.crash_safety().map(|safety| format!("{safety}\n")));
     if status.clock_ok == Some(false) {
         let offset = cell(status.clock_offset_seconds);
         out.push_str(&format!(
@@ -334,6 +347,50 @@ mod tests {
             "{text}"
         );
         assert!(!render_status(&json!({})).contains("build"));
+    }
+
+    #[test]
+    fn crash_safety_names_the_most_lasting_reason() {
+        for (state, without, behind, expected) in [
+            (
+                "stalled",
+                &["cas2"][..],
+                &[][..],
+                "cannot write its journal",
+            ),
+            ("catching_up", &["cas2"], &["cas3"], "is off on cas2."),
+            ("catching_up", &[], &["cas3"], "to be current on cas3."),
+            ("catching_up", &[], &[], "is catching up"),
+            ("of_a_later_release", &[], &[], "might not survive"),
+        ] {
+            let text = render_status(&json!({"journal": {
+                "state": state, "peers_without_journal": without, "peers_not_current": behind,
+            }}));
+            assert!(text.contains(expected), "{text}");
+        }
+        let older_release = render_status(&json!({}));
+        assert!(!older_release.contains("crash"), "{older_release}");
+    }
+
+    #[test]
+    fn restore_replaces_bootstrap_progress_unless_skipped() {
+        let render = |state: &str, blocked: Option<&str>| {
+            render_status(&json!({
+                "bootstrap": {"blocked": blocked},
+                "journal": {"state": "catching_up", "restore": {"state": state, "detail": "DETAIL"}},
+            }))
+        };
+        for (state, expected) in [
+            ("loading", [true, false]),
+            ("skipped", [true, true]),
+            ("not_needed", [false, true]),
+        ] {
+            let text = render(state, None);
+            let shown = ["DETAIL", "from peers"].map(|part| text.contains(part));
+            assert_eq!(shown, expected, "{text}");
+        }
+        let text = render("waiting_for_clock", Some("journal"));
+        assert!(text.contains("DETAIL. Set the clocks"), "{text}");
     }
 
     #[test]

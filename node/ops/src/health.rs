@@ -13,6 +13,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use castor_api::journal::JournalState;
 use castor_api::status::NodeStatus;
 use castor_replication::driver::{Readiness, ReplicationHandle};
 use http::{HeaderValue, StatusCode, header};
@@ -20,7 +21,7 @@ use http::{HeaderValue, StatusCode, header};
 use super::degraded::DegradedState;
 use super::drain::DrainController;
 use super::metrics::Metrics;
-use super::replica;
+use super::{replica, session_journal};
 use castor_config::LiveConfig;
 use castor_proto::time::TicketTime;
 use castor_server::Peer;
@@ -97,9 +98,24 @@ impl Health {
 
     /// Returns the status of this node and its peers, as served at `/status`.
     pub async fn status(&self) -> NodeStatus {
+        let status = replica::status(&self.replication, self.readiness()).await;
+        if let Some(journal) = &status.journal {
+            self.record_journal_state(journal.state);
+        }
         NodeStatus {
             degraded: self.degraded.as_ref().map(DegradedState::lines),
-            ..replica::status(&self.replication, self.readiness()).await
+            ..status
+        }
+    }
+
+    /// Makes the node degraded while the journal's disk is faulty. The status and the metrics call
+    /// this when they are read, so no task has to poll the engine.
+    fn record_journal_state(&self, state: JournalState) {
+        if let Some(degraded) = &self.degraded
+            && state != JournalState::Unknown
+        {
+            let fault = state.describe_fault().map(str::to_owned);
+            degraded.set(session_journal::DEGRADED_KEY, fault);
         }
     }
 
@@ -248,6 +264,7 @@ pub async fn render_metrics(health: &Health, metrics: &Metrics) -> Response {
         // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");
     }
+    health.record_journal_state(session_journal::query_state(&health.replication).await);
     match metrics.encode() {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {

@@ -14,6 +14,7 @@ pub mod logging;
 pub mod metrics;
 pub mod reload;
 pub mod replica;
+pub mod session_journal;
 #[doc(hidden)]
 pub mod testing;
 pub mod voters;

@@ -96,6 +96,7 @@ fn build_status(
             seconds_left: bootstrap.remaining.map(micros_to_seconds),
             blocked: bootstrap.blocked.map(|reason| reason.as_str().to_owned()),
         }),
+        journal: Some(crate::session_journal::describe(status.journal.as_ref())),
         members,
         ..NodeStatus::default()
     }
@@ -159,7 +160,7 @@ fn stream_position(
     }
 }
 
-fn micros_to_seconds(micros: u64) -> f64 {
+pub(crate) fn micros_to_seconds(micros: u64) -> f64 {
     micros as f64 / 1_000_000.0
 }
 

@@ -28,6 +28,7 @@ use std::time::Duration;
 use castor_cluster::voters::{VoterFile, VoterFileError};
 use castor_proto::version::CURRENT;
 use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::RestoreStatus;
 use tokio::task::JoinHandle;
 
 use castor_audit::Audit;
@@ -455,6 +456,13 @@ async fn report_bootstrap_progress(handle: ReplicationHandle) {
             _ = ticks.tick() => {
                 if let Ok(status) = handle.status().await {
                     let bootstrap = status.bootstrap;
+                    let restore = status.journal.and_then(|journal| journal.restore);
+                    if let Some(restore) = restore
+                        && !matches!(restore, RestoreStatus::Skipped(_))
+                    {
+                        lifecycle::notify_status(&restore.to_string());
+                        continue;
+                    }
                     if bootstrap.blocked.is_some() {
                         lifecycle::notify_status("waiting for its peers: see castor status");
                         continue;

@@ -17,6 +17,7 @@ mod federation;
 mod help_desk;
 mod invalid_files;
 mod join;
+mod journal;
 mod support;
 mod truncated_files;
 mod upstream_commands;

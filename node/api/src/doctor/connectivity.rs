@@ -13,11 +13,7 @@ pub(super) fn check(status: &NodeStatus) -> CheckOutcome {
         );
         finding("seed-unreachable", message, remedy(seed))
     });
-    let blocked = status
-        .bootstrap
-        .as_ref()
-        .and_then(|bootstrap| Some((bootstrap.explain_block()?, bootstrap.remedy())));
-    let blocked = blocked.map(|(reason, advice)| {
+    let blocked = status.explain_block().map(|(reason, advice)| {
         let remedy = format!("{advice}.");
         finding(
             "start-blocked",

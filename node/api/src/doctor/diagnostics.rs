@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::journal::JournalState;
 use crate::oidc::OidcProvider;
 use crate::status::NodeStatus;
 use crate::upstream::UpstreamState;
@@ -186,6 +187,8 @@ pub struct UpstreamDiagnostics {
 pub struct ClusterDiagnostics {
     /// The status of the queried node.
     pub status: NodeStatus,
+    /// The state of the journal on each node that has responded.
+    pub journals: BTreeMap<String, JournalState>,
     /// The reports of all nodes, including the queried one.
     pub nodes: BTreeMap<String, NodeReport>,
     pub differences: Vec<NodeDifference>,

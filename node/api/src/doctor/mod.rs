@@ -9,6 +9,7 @@ mod diagnostics;
 mod duo;
 mod finding;
 mod hosts;
+mod journal;
 mod nodes;
 mod upstreams;
 mod voters;
@@ -65,6 +66,7 @@ pub fn run_checks(diagnostics: &ClusterDiagnostics, now: i64) -> Vec<(&'static s
         ("containers", hosts::check_containers(diagnostics)),
         ("time-outs", hosts::check_timeouts(&diagnostics.settings)),
     ];
+    checks.extend(journal::check(diagnostics).map(|outcome| ("session journal", outcome)));
     checks.extend(
         accounts::check_sources(diagnostics).map(|outcome| ("accounts after login", outcome)),
     );

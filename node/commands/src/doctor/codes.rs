@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 51] = [
+pub(super) const CODES: [&str; 53] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -63,6 +63,15 @@ pub(super) const CODES: [&str; 51] = [
     // The public URL does not respond to this host, or the response is not from Castor. Check DNS, the firewall and the log of the reverse
     // proxy. If your network does not let internal hosts reach the public URL, accept the finding.
     "front-door",
+    // The disk of `node.state_folder` is full, read-only, failing or frozen, so the node cannot write its
+    // [session journal](../operating/journal.md). It keeps serving, but sessions would not survive a crash of all nodes, and logouts may be
+    // reported as partial. Its log has the error. The node tries again at least once a minute.
+    "journal-disk",
+    // Only some nodes keep a [session journal](../operating/journal.md). A node without one may take the last logouts, so no journal would
+    // be restored. This is expected only while you change `tickets.snapshot` with a rolling restart.
+    //
+    // If no node keeps a journal, there is no finding, and the setting is named under `not tested`.
+    "journal-partial",
     // The nodes have different key rings and cannot read each other's cookies and forms, so users must log in repeatedly. During a
     // [key rotation](../operating/keys.md#rotating-the-key-ring), this lasts a second. Otherwise run `castor keys export` on one node, put
     // the output in `cluster.keyring_file` on the others, and restart them.
@@ -139,6 +148,8 @@ pub(super) const CODES: [&str; 51] = [
     "small-datagrams",
     // A peer has refused the local node, or the node has not reached a majority of `cluster.expect`. It
     // [does not start alone](../operating/cluster.md#bootstrap-and-kubernetes) until you run `castor start-alone`.
+    //
+    // After all nodes were down, a [restore](../operating/journal.md) may also wait for the journal of a node, or for the correct time.
     "start-blocked",
     // A node runs in a container, and `node.state_folder` is on the container's own file system, on tmpfs or on an `emptyDir`. A replaced
     // node gets everything back from its peers, but if all are replaced together, stored definitions, second factors, keys and bans are

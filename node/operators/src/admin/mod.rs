@@ -135,6 +135,9 @@ pub enum AdminError {
     /// Too many requests are ending sessions.
     #[error("other requests are ending sessions; try again in a moment")]
     TooManyTerminations,
+    /// The node has not finished its bootstrap or restore.
+    #[error("this node does not have the sessions yet; try again when it is ready")]
+    Starting,
     /// The replication layer refused the request.
     #[error("{0}")]
     Replication(ReplicationError),

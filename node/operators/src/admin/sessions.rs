@@ -25,6 +25,7 @@ use super::{AdminParts, lookup};
 use castor_audit::{Audit, AuditAction};
 use castor_cluster::tickets::{OfflineAccess, TicketError, Tickets};
 use castor_config::LiveConfig;
+use castor_ops::health::Health;
 use castor_sso::gate::LoginRevocation;
 use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason, SingleLogout};
 use castor_user::name::is_equivalent;
@@ -261,6 +262,7 @@ pub enum SessionSelection {
 #[derive(Clone, Debug)]
 pub struct SessionManager {
     handle: ReplicationHandle,
+    health: Health,
     config: LiveConfig,
     audit: Audit,
     slo: SingleLogout,
@@ -272,6 +274,7 @@ impl SessionManager {
     pub(super) fn new(parts: &AdminParts, scanner: StoreScanner) -> Self {
         Self {
             handle: parts.replication.clone(),
+            health: Health::new(parts.replication.clone()),
             config: parts.config.clone(),
             audit: parts.audit.clone(),
             slo: parts.slo.clone(),
@@ -337,6 +340,10 @@ impl SessionManager {
         actor: &Actor,
         filter: &SessionFilter,
     ) -> Result<TerminationResult, AdminError> {
+        // The search would miss the sessions that are still on disk or on a peer.
+        if !self.health.has_started() {
+            return Err(AdminError::Starting);
+        }
         let Ok(permit) = Arc::clone(&self.termination_permits).try_acquire_owned() else {
             return Err(AdminError::TooManyTerminations);
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Router;
 use axum::response::Response;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
@@ -12,6 +13,7 @@ use crate::admin::doctor::cluster_diagnostics;
 use crate::admin::throttles::{ThrottleQuery, find_throttles};
 use castor_api::doctor::{self, CheckOutcome, ClusterDiagnostics};
 use castor_api::status::{LinkStatus, MemberStatus, NodeStatus, node_sort_key};
+use castor_ops::session_journal;
 use castor_web::routing::get;
 
 pub(super) const PAGE: ConsolePage = ConsolePage {
@@ -73,6 +75,7 @@ async fn show(request: SignedInRequest) -> Response {
         "overview.html",
         context! {
             findings => findings.unwrap_or_default(),
+            crash_safety => diagnostics.status.crash_safety().map(|safety| Value::from(Serde(safety))),
             activity => activity_context(&activity),
             throttled => throttled.map_or(0, |counters| counters.len()),
             nodes => node_rows(&diagnostics),
@@ -96,7 +99,9 @@ fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> 
     let reported = reported.map(|reported| {
         context! { code => reported.code, says => reported.message, remedy => reported.remedy }
     });
-    let lines = diagnostics.status.degraded.iter().flatten().map(|line| {
+    let lines = diagnostics.status.degraded.iter().flatten();
+    let lines = lines.filter(|line| !session_journal::is_fault_line(line));
+    let lines = lines.map(|line| {
         context! { code => "left-out", says => line, remedy => "" }
     });
     reported.chain(lines).collect()

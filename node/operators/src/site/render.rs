@@ -216,9 +216,9 @@ impl<S: Site> SignedInRequest<S> {
         let (status, why) = match admin_error {
             AdminError::TooManyScans => (StatusCode::SERVICE_UNAVAILABLE, "searching"),
             AdminError::TooManyTerminations => (StatusCode::SERVICE_UNAVAILABLE, "ending"),
-            AdminError::Replication(_) | AdminError::UnreadableFactors(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, "not_now")
-            }
+            AdminError::Starting
+            | AdminError::Replication(_)
+            | AdminError::UnreadableFactors(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_now"),
             AdminError::Task(_) | AdminError::LookupsClosed(_) => {
                 tracing::error!(error = admin_error.to_string(), "a request failed");
                 (StatusCode::INTERNAL_SERVER_ERROR, "failed")

@@ -57,6 +57,7 @@ async fn pages_render_in_both_languages_and_escape_names() {
         let query = castor_web::form::encode(xss_name);
         for (path, expected) in [
             ("", expected[0]),
+            ("", "tickets.snapshot"),
             ("/sessions", ""),
             ("/refusals", ""),
             (

@@ -39,6 +39,7 @@ impl AdminError {
         let code = match self {
             Self::TooManyScans
             | Self::TooManyTerminations
+            | Self::Starting
             | Self::Replication(_)
             | Self::UnreadableFactors(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Task(_) | Self::LookupsClosed(_) => StatusCode::INTERNAL_SERVER_ERROR,

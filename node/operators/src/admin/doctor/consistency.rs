@@ -11,6 +11,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use castor_api::doctor::{DifferenceKind, MissingSetting, NodeDifference, NodeInfo, NodeReport};
+use castor_api::journal::JournalState;
 use castor_config::schema::ResolvedSetting;
 use castor_config::{self as config, ConfigSources, LiveConfig};
 use castor_services::file::list_definitions;
@@ -44,6 +45,7 @@ pub(super) struct DetailedDigests {
     /// How long the node still abstains from votes on one-time codes.
     #[serde(rename = "silent")]
     pub(super) voting_delay_secs: u64,
+    pub(super) journal: JournalState,
 }
 
 /// This node's copy of the data that must be the same on all nodes.
@@ -138,6 +140,7 @@ impl SharedConfig {
             users: digests(&self.users),
             overridden: BTreeMap::new(),
             voting_delay_secs: 0,
+            journal: JournalState::Unknown,
         }
     }
 

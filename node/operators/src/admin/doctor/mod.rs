@@ -41,6 +41,7 @@ use castor_config::{Config, LiveConfig};
 use castor_ops::degraded::DegradedState;
 use castor_ops::health::Health;
 use castor_ops::metrics::{VERSION, build_kind, revision};
+use castor_ops::session_journal;
 use castor_server::{OnPrimaryPort, Peer};
 use castor_services::base_url::find_shadowing;
 use castor_services::factors::Factor;
@@ -111,9 +112,11 @@ impl Doctor {
             let doctor = doctor.clone();
             async move {
                 let delay = doctor.voting_delay_secs().await;
+                let journal = session_journal::query_state(&doctor.replication).await;
                 let digests = tokio::task::spawn_blocking(move || doctor.detailed_digests()).await;
                 let mut digests = digests.unwrap_or_default();
                 digests.voting_delay_secs = delay;
+                digests.journal = journal;
                 digests
             }
         });
@@ -280,6 +283,8 @@ impl Doctor {
     fn node_info(&self, shared: &SharedConfig) -> NodeInfo {
         let config = self.config.load();
         let limit = rustix::process::getrlimit(Resource::Nofile).current;
+        let mut skipped = self.degraded.lines();
+        skipped.retain(|line| !session_journal::is_fault_line(line));
         let mut info = NodeInfo {
             version: VERSION.to_owned(),
             revision: revision().chars().take(20).collect(),
@@ -289,7 +294,7 @@ impl Doctor {
             open_file_limit: limit,
             max_connections: config.http.max_connections as u64,
             free_space_mib: free_space_mib(&log_folder(&config)),
-            skipped_files: self.degraded.lines().len(),
+            skipped_files: skipped.len(),
             overridden_definitions: self.overridden_definitions().len(),
             is_ephemeral: container::is_ephemeral(&config.node.state_folder),
             reads_token: container::can_read_token(),
@@ -533,11 +538,20 @@ pub(crate) async fn cluster_diagnostics(
         .chain([local])
         .filter(|(_, seconds)| *seconds > 0)
         .collect();
+    let local = (
+        doctor.replication.node().to_string(),
+        session_journal::query_state(&doctor.replication).await,
+    );
+    let journals = responses
+        .iter()
+        .map(|(node, digests)| (node.clone(), digests.journal));
+    let journals = journals.chain([local]).collect();
     let diagnostics =
         tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await?;
 
     Ok(Some(ClusterDiagnostics {
         voting_delays,
+        journals,
         voters: needs_voters.then(|| admin.list_voters()),
         status: admin.health.status().await,
         sign_ins: login_address_stats(&admin.sessions).await,
