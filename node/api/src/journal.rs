@@ -143,8 +143,8 @@ impl RestoreInfo {
                 self.missing.join(", ")
             )),
             RestoreState::WaitingForClock => Some(
-                "Set the clocks (timedatectl). `castor start-alone` also ends the wait, but then \
-                 the sessions are lost"
+                "Set the clocks (timedatectl). The wait also ends with `castor start-alone`, or \
+                 after tickets.snapshot_wait if they are behind, but then the sessions are lost"
                     .to_owned(),
             ),
             _ => None,

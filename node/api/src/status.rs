@@ -109,12 +109,12 @@ impl NodeStatus {
     /// Returns why the node does not become ready, and the remedy.
     pub fn explain_block(&self) -> Option<(String, String)> {
         let bootstrap = self.bootstrap.as_ref()?;
-        if bootstrap.blocked.as_deref() == Some("journal") {
-            let restore = self.restore()?;
-            return Some((
-                format!("the restore is {}", restore.detail),
-                restore.remedy()?,
-            ));
+        let blocked = bootstrap.blocked.as_deref()?;
+        if matches!(blocked, "journal" | "unreached_nodes")
+            && let Some(restore) = self.restore()
+            && let Some(remedy) = restore.remedy()
+        {
+            return Some((format!("the restore is {}", restore.detail), remedy));
         }
         Some((
             bootstrap.explain_block()?.to_owned(),
