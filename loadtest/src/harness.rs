@@ -8,6 +8,7 @@ use anyhow::{anyhow, bail};
 use crate::cas::{self, TicketResponse, parse_ticket_response};
 use crate::cluster::ClusterInfo;
 use crate::concurrent;
+use crate::crashes::CrashLog;
 use crate::history::HistoryHandle;
 use crate::http::{HttpClient, HttpRequest};
 use crate::progress::ProgressReporter;
@@ -26,6 +27,7 @@ pub struct Harness {
     pub client: HttpClient,
     pub history: HistoryHandle,
     pub stop: StopSignal,
+    pub(crate) crashes: CrashLog,
     /// Pattern of service URLs; `{n}` becomes the number of the service.
     service_pattern: Arc<str>,
     service_count: usize,
@@ -53,6 +55,7 @@ impl Harness {
             client,
             history: HistoryHandle::default(),
             stop: StopSignal::new(),
+            crashes: CrashLog::default(),
             service_pattern: service_pattern.into(),
             service_count: service_count.max(1),
         })

@@ -24,6 +24,7 @@ pub mod cli;
 pub mod clock;
 pub mod cluster;
 mod concurrent;
+mod crashes;
 pub mod environment;
 pub mod faults;
 pub mod harness;

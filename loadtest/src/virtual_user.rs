@@ -3,11 +3,14 @@
 //! Responses are classified and returned. Whether they are correct is for the caller to decide.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use http::{HeaderName, HeaderValue, Method, Uri, header};
 
 use crate::cas::{self, TicketResponse, form, validation, validation::ValidationResponse};
+use crate::clock;
 use crate::harness::Harness;
 use crate::history::{CallOp, CallOutcome, HistoryHandle, PendingCall};
 use crate::http::cookies::CookieJar;
@@ -118,6 +121,8 @@ pub struct VirtualUser {
     harness: Harness,
     jar: CookieJar,
     last_exchange: HttpExchange,
+    /// From the request that created the session to its response.
+    login_time: Option<Range<Instant>>,
     /// Name of the session in the history.
     pub session: String,
 }
@@ -129,6 +134,7 @@ impl VirtualUser {
             harness: harness.clone(),
             jar: CookieJar::default(),
             last_exchange: HttpExchange::begin(false),
+            login_time: None,
             session: String::new(),
         }
     }
@@ -228,6 +234,17 @@ impl VirtualUser {
         self.jar.contains("TGC")
     }
 
+    /// Whether the login was too recent to survive a crash of all nodes.
+    pub(crate) fn may_have_lost_session(&self) -> bool {
+        let login = self.login_time.as_ref();
+        login.is_some_and(|login| self.harness.crashes.may_have_lost(login))
+    }
+
+    /// Keeps this user's further calls out of the history.
+    pub(crate) fn stop_recording(&mut self) {
+        self.harness.history = HistoryHandle::default();
+    }
+
     /// The last request of this browser, and its reply.
     pub fn last_exchange(&self) -> HttpExchange {
         self.last_exchange
@@ -293,6 +310,9 @@ impl VirtualUser {
         let response = self.harness.client.call(request).await?;
         self.last_exchange.reply = ReplyKind::from_response(&response);
         self.jar.store(&response.headers, url.path());
+        if self.login_time.is_none() && self.has_session_cookie() {
+            self.login_time = Some(self.last_exchange.sent..clock::monotonic());
+        }
         Ok(response)
     }
 }

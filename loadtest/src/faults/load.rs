@@ -194,7 +194,10 @@ impl LoadState {
         let sessions = lock(&self.sessions);
         let count = u64::try_from(sessions.len()).ok()?;
         let position = usize::try_from(index.checked_rem(count)?).ok()?;
-        sessions.get(position).cloned()
+        let mut candidates = sessions.iter().skip(position).chain(sessions.iter());
+        candidates
+            .find(|user| !user.may_have_lost_session())
+            .cloned()
     }
 
     /// Requests and validates a ticket. Returns whether both succeeded.

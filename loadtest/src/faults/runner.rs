@@ -12,6 +12,7 @@ use crate::cluster::NodeInfo;
 use crate::harness::Harness;
 use crate::history::FaultPhase;
 use crate::logins::LoginLoad;
+use crate::virtual_user::VirtualUser;
 
 /// The loads of a fault run.
 pub(crate) struct FaultRunner<'a> {
@@ -53,12 +54,19 @@ impl FaultRunner<'_> {
         window
     }
 
-    /// Checks all acknowledged sessions, including those of a lost site, at the live nodes.
+    /// Checks all sessions that must have survived, at the live nodes.
     pub(crate) async fn check_sessions(&self, dead: &[usize]) -> SessionCheck {
+        let mut users = self.sessions();
+        users.retain(|user| !user.may_have_lost_session());
+        sessions::check(self.harness, users, &self.nodes_except(dead)).await
+    }
+
+    /// Returns all acknowledged sessions, including those of a lost site.
+    pub(crate) fn sessions(&self) -> Vec<VirtualUser> {
         let loads = self.measured.iter().chain(&self.at_lost_site);
         let mut users: Vec<_> = loads.flat_map(BackgroundLoad::sessions).collect();
         users.extend(self.logins.iter().flat_map(LoginLoad::sessions));
-        sessions::check(self.harness, users, &self.nodes_except(dead)).await
+        users
     }
 
     pub(crate) fn nodes_except(&self, excluded: &[usize]) -> Vec<&NodeInfo> {

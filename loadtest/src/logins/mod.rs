@@ -219,7 +219,8 @@ impl LoginLoadState {
     fn pick_user(&self, index: u64) -> Option<LoginUser> {
         let users = lock(&self.users);
         let position = usize::try_from(index).ok()?.checked_rem(users.len())?;
-        users.get(position).cloned()
+        let user = users.get(position).cloned();
+        user.filter(|user| !user.browser.may_have_lost_session())
     }
 }
 

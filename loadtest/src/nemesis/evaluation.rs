@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Nemesis;
+use super::crash::CrashLosses;
 use super::expectation::ImpactExpectation;
 use super::report::NemesisOutcome;
 use super::two_sites::LinkDelaySample;
@@ -41,6 +42,7 @@ pub(super) struct Observations {
     pub(super) races: Option<RaceCounts>,
     pub(super) timeline: Arc<FaultTimeline>,
     pub(super) link_samples: Vec<LinkDelaySample>,
+    pub(super) crash_losses: Option<CrashLosses>,
 }
 
 pub(super) struct OutcomeEvaluator {
@@ -80,15 +82,11 @@ impl OutcomeEvaluator {
             self.fail("a connected group of nodes had none that was ready");
         }
         let windows = [&observed.before, &observed.during, &observed.after];
-        let lost = verdict.b3.beyond;
         Ok(NemesisOutcome {
             nemesis: self.nemesis.name(),
             nodes: self.nodes,
-            lost_sessions: if self.nemesis.loses_all_sessions() {
-                0
-            } else {
-                lost
-            },
+            lost_sessions: verdict.b3.beyond,
+            crash_losses: observed.crash_losses.clone(),
             passed: self.failures.is_empty(),
             failures: self.failures,
             responses: observed.during.tally.total(),
@@ -138,7 +136,7 @@ impl OutcomeEvaluator {
                 self.fail("no pair succeeded before or after the fault");
             }
         }
-        if during.pairs == 0 && !self.nemesis.loses_all_sessions() {
+        if during.pairs == 0 {
             self.fail("no pair succeeded during the fault");
         }
     }
@@ -149,7 +147,8 @@ impl OutcomeEvaluator {
         expectation: &ImpactExpectation,
     ) -> UserImpact {
         let since_fault = observed.during.events.iter().chain(&observed.after.events);
-        let applies = |event: &&ImpactEvent| expectation.applies_to(event, observed.period.end);
+        let applies =
+            |event: &&ImpactEvent| ImpactExpectation::applies_to(event, observed.period.end);
         let events: Vec<ImpactEvent> = since_fault.filter(applies).copied().collect();
         let violations = expectation.check(&observed.before.events, &events, observed.period.start);
         self.failures.extend(violations);
@@ -200,10 +199,9 @@ impl OutcomeEvaluator {
     }
 
     fn check_history(&mut self, file: &Path) -> anyhow::Result<check::CheckVerdict> {
-        let limit = |is_allowed| if is_allowed { u64::MAX } else { 0 };
+        let may_refuse = self.nemesis.may_refuse_tickets(self.nodes);
         let limits = CheckLimits {
-            refused_max: limit(self.nemesis.may_refuse_tickets(self.nodes)),
-            lost_max: limit(self.nemesis.loses_all_sessions()),
+            refused_max: if may_refuse { u64::MAX } else { 0 },
             ..CheckLimits::default()
         };
         let verdict = check::run(file, &limits)?;
@@ -255,7 +253,7 @@ mod tests {
             for nodes in nemesis.min_nodes()..=5 {
                 let affected = nemesis.affected_nodes(nodes);
                 assert!(affected.iter().all(|node| *node < nodes), "{nemesis:?}");
-                let recovers = nemesis.restores_nodes() || nemesis.loses_all_sessions();
+                let recovers = nemesis.restores_nodes();
                 assert!(recovers || affected.len() < nodes, "{nemesis:?}");
             }
         }

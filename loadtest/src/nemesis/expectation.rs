@@ -74,11 +74,9 @@ impl ImpactExpectation {
     }
 
     /// Whether an event is counted at all, if the observation of the fault ended at `end`.
-    pub(super) fn applies_to(&self, event: &ImpactEvent, end: Instant) -> bool {
+    pub(super) fn applies_to(event: &ImpactEvent, end: Instant) -> bool {
         match event.effect {
-            // Once all nodes have lost a session, removing its cookie is correct.
-            UserEffect::LostCookie => !self.nemesis.loses_all_sessions(),
-            UserEffect::AcceptedTwice => true,
+            UserEffect::LostCookie | UserEffect::AcceptedTwice => true,
             _ => event.exchange.sent < end,
         }
     }
@@ -129,6 +127,7 @@ impl ImpactExpectation {
         let lacks_quorum = event.protocol == LoginProtocol::MfaWithoutQuorum;
         match (event.effect, event.exchange.reply) {
             (UserEffect::LostCookie | UserEffect::AcceptedTwice, _) => false,
+            (UserEffect::LoginAgain, _) if self.nemesis.crashes_all_nodes() => false,
             (UserEffect::Served, _) if lacks_quorum => !(fault_start + DETECTION_PERIOD
                 ..fault_start + self.duration)
                 .contains(&event.ended),
@@ -206,6 +205,15 @@ mod tests {
                     "{nemesis:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn crash_of_all_nodes_fails_requests_but_logs_nobody_out() {
+        for nemesis in [Nemesis::StartTogether, Nemesis::PowerFailure] {
+            let allows = |effect, reply| passes(nemesis, 0, LoginProtocol::Cas, effect, reply);
+            assert!(allows(UserEffect::Failed(LoginStep::Password), UNAVAILABLE));
+            assert!(!allows(UserEffect::LoginAgain, ReplyKind::Status(200)));
         }
     }
 

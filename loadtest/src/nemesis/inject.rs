@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
+use super::crash::CrashRecord;
 use super::two_sites::{self, LinkDelaySample};
 use super::{Nemesis, NemesisOptions};
 use crate::clock;
@@ -53,6 +54,7 @@ pub(super) struct FaultInjector<'a, 'b> {
     pub(super) harness: &'a Harness,
     /// Latencies that `slow-line` measured.
     pub(super) link_samples: Vec<LinkDelaySample>,
+    pub(super) crashes: CrashRecord,
 }
 
 /// Prepares what a fault needs before the nodes are started.
@@ -68,6 +70,9 @@ pub(super) fn prepare(
                 site.node(index)?.program.clone_from(&options.before);
             }
             Ok(())
+        }
+        Nemesis::PowerFailure => {
+            (0..options.nodes).try_for_each(|index| site.mount_state_disk(index))
         }
         Nemesis::SlowDns => site.use_slow_dns(),
         Nemesis::UnreadLog => (0..options.nodes).try_for_each(|index| site.log_into_pipe(index)),
@@ -125,7 +130,7 @@ impl FaultInjector<'_, '_> {
             Nemesis::UnreadLog => self.stop_reading_logs().await,
             Nemesis::SlowLossy => self.slow_lossy().await,
             Nemesis::Flap => self.flap().await,
-            Nemesis::StartTogether => self.start_together().await,
+            Nemesis::StartTogether | Nemesis::PowerFailure => self.crash_all_nodes().await,
             Nemesis::ClockAhead => self.shift_clock("+").await,
             Nemesis::ClockBehind => self.shift_clock("-").await,
             Nemesis::FdLimit => self.fd_limit().await,
@@ -369,23 +374,6 @@ impl FaultInjector<'_, '_> {
             clock::sleep(FLAP_INTERVAL).await;
             self.cut(&[VICTIM], false, false);
             clock::sleep(FLAP_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    /// Repeatedly kills and restarts all nodes at once. All tickets are lost each time, because
-    /// they exist only in memory.
-    async fn start_together(&mut self) -> anyhow::Result<()> {
-        self.readiness.set_groups(&[]);
-        for attempt in 1..=self.options.starts {
-            self.terminate(&self.all_nodes(), Signal::KILL).await?;
-            self.site
-                .start_and_wait(&self.all_nodes())
-                .await
-                .with_context(|| format!("start {attempt}"))?;
-            super::run::wait_until_converged(self.site, &self.all_nodes())
-                .await
-                .with_context(|| format!("start {attempt} of all nodes at once"))?;
         }
         Ok(())
     }

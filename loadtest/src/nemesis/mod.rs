@@ -4,9 +4,10 @@
 //! continue after it. Every connected group of nodes must keep one node ready, and all nodes must
 //! converge in time once the fault is removed.
 //!
-//! [`run`] drives one test. The faults are in [`inject`], [`two_sites`] and [`upgrade`], and
+//! [`run`] drives one test. The faults are in [`inject`], [`crash`], [`two_sites`] and [`upgrade`], and
 //! `expectation` defines what users may notice.
 
+pub mod crash;
 mod evaluation;
 mod expectation;
 pub mod inject;
@@ -46,7 +47,7 @@ pub struct NemesisOptions {
     /// Cluster size, at most 30. Two sites need four or five
     #[arg(long, value_name = "N", default_value = "3", value_parser = value_parser!(u16).range(2..=MAX_NODES).map(usize::from))]
     pub nodes: usize,
-    /// Repetitions of start-together
+    /// Repetitions of start-together and power-failure
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]
     pub starts: u32,
     /// Sessions created before each fault
@@ -131,8 +132,11 @@ pub enum Nemesis {
     Flap,
     /// kill -9 of two nodes at once, and a later restart
     KillTwo,
-    /// all nodes start simultaneously, repeatedly
+    /// kill -9 of all nodes and a simultaneous start, repeatedly; only logins of the last second
+    /// may be lost, and no logout
     StartTogether,
+    /// like start-together, but the disks also lose their unsynced writes
+    PowerFailure,
     /// the clock of one node jumps an hour ahead, and back
     ClockAhead,
     /// the clock of one node jumps an hour back, and ahead again
@@ -181,7 +185,7 @@ impl Nemesis {
     /// connected group has a majority. Refusals are counted nevertheless.
     pub fn may_refuse_tickets(self, nodes: usize) -> bool {
         match self {
-            Self::KillTwo | Self::StartTogether => nodes <= 4,
+            Self::KillTwo | Self::StartTogether | Self::PowerFailure => nodes <= 4,
             _ => nodes <= 2,
         }
     }
@@ -210,8 +214,8 @@ impl Nemesis {
     }
 
     /// Whether all nodes lose their memory at once.
-    pub fn loses_all_sessions(self) -> bool {
-        self == Self::StartTogether
+    pub fn crashes_all_nodes(self) -> bool {
+        matches!(self, Self::StartTogether | Self::PowerFailure)
     }
 
     /// Returns the affected nodes. During the fault, a race that involves one of them may have no
@@ -222,6 +226,7 @@ impl Nemesis {
             Self::RollingRestart
             | Self::RollingUpgrade
             | Self::StartTogether
+            | Self::PowerFailure
             | Self::CutLine
             | Self::LoseActive
             | Self::LosePassive => (0..nodes).collect(),
@@ -233,7 +238,7 @@ impl Nemesis {
 
     /// Whether the affected nodes are members with all their sessions again after the fault.
     pub fn restores_nodes(self) -> bool {
-        !matches!(self, Self::AddRemove | Self::StartTogether)
+        self != Self::AddRemove
     }
 
     /// Whether the switch must have dropped frames during the fault.

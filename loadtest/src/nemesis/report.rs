@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::crash::CrashLosses;
 use super::two_sites::LinkDelaySample;
 use crate::check::CheckVerdict;
 use crate::check::verdict::SafetyRule;
@@ -38,9 +39,11 @@ pub struct NemesisOutcome {
     pub errors_after: String,
     /// Time for a ticket and its validation together during the fault.
     pub pair_time: LatencyHistogram,
-    /// Acknowledged sessions that were lost although a node survived.
+    /// Acknowledged sessions that were lost, except those in `crash_losses`.
     #[serde(rename = "lost")]
     pub lost_sessions: u64,
+    /// What crashes of all nodes have lost, if the fault has any.
+    pub crash_losses: Option<CrashLosses>,
     /// Correct responses before, during and after the fault.
     #[serde(rename = "right")]
     pub correct: u64,
@@ -109,6 +112,7 @@ impl NemesisOutcome {
             "    first 8 s: {}\n    later:     {}\n",
             self.impact.first_8s, self.impact.later
         ));
+        text.extend(self.crash_losses.as_ref().map(format_crash_losses));
         if let Some(races) = &self.races {
             text.push_str(&format!(
                 "    races: {} won, {} won twice, {} refused at both nodes, {} undecided, {} not begun; \
@@ -293,6 +297,18 @@ impl NemesisReport {
             self.lost_cookies(),
         )
     }
+}
+
+fn format_crash_losses(losses: &CrashLosses) -> String {
+    let mut text = format!(
+        "    logins less than 1 s before a crash: {}, of which {} were lost\n",
+        losses.recent_logins, losses.recent_logins_lost
+    );
+    if !losses.unsynced_files.is_empty() {
+        let files = losses.unsynced_files.join(", ");
+        text.push_str(&format!("    unsynced writes were lost in {files}\n"));
+    }
+    text
 }
 
 fn double_validations(verdict: &CheckVerdict) -> u64 {

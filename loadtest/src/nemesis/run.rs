@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
+use super::crash::CrashRecord;
 use super::evaluation::{Observations, OutcomeEvaluator};
 use super::expectation::ImpactExpectation;
 use super::inject::{FaultInjector, prepare};
@@ -19,7 +20,6 @@ use crate::faults::races::RaceLoad;
 use crate::faults::readiness::ReadinessWatcher;
 use crate::faults::report::millis;
 use crate::faults::runner::FaultRunner;
-use crate::faults::sessions::SessionCheck;
 use crate::harness::Harness;
 use crate::history::{FaultPhase, HistoryHeader, HistoryRecorder};
 use crate::http::HttpClient;
@@ -34,8 +34,6 @@ pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const BASELINE_TIME: Duration = Duration::from_secs(3);
 /// Longer than the checker's grace period after a fault, so that lasting errors are detected.
 const RECOVERY_TIME: Duration = Duration::from_secs(7);
-/// How long to wait for the first ticket to be issued and validated after all sessions were lost.
-const RELOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node that responds more slowly is considered not ready.
 const READINESS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -145,9 +143,10 @@ async fn observe_fault(
         options,
         harness: runner.harness,
         link_samples: Vec::new(),
+        crashes: CrashRecord::default(),
     };
     let injected = injector.inject(nemesis).await;
-    let link_samples = injector.link_samples;
+    let (link_samples, crashes) = (injector.link_samples, injector.crashes);
     let ended = clock::monotonic();
     let converged = wait_until_converged(site, &members).await;
     let converged_ms = converged.is_ok().then(|| millis(clock::since(ended)));
@@ -156,14 +155,12 @@ async fn observe_fault(
     runner.mark_fault(&nemesis.name(), FaultPhase::End);
     let during = runner.take_window();
 
-    let mut after = observe_recovery(nemesis, &runner).await;
+    let mut after = observe_recovery(&runner).await;
     let recovered = clock::monotonic();
     let primary = check_primary_ports(site, &members).await;
-    let sessions = if nemesis.loses_all_sessions() {
-        SessionCheck::default()
-    } else {
-        runner.check_sessions(&[]).await
-    };
+    let sessions = runner.check_sessions(&[]).await;
+    let replayed = crashes.replay_cookies(&runner).await;
+    let crash_losses = crashes.count_losses(&runner).await;
     let races = match races {
         Some(races) => Some(races.stop().await),
         None => None,
@@ -171,7 +168,7 @@ async fn observe_fault(
     let timeline = runner.timeline();
     after.merge(runner.stop().await);
     Ok(Observations {
-        results: vec![injected, converged, primary],
+        results: vec![injected, converged, primary, replayed],
         period: started..recovered,
         before,
         during,
@@ -182,6 +179,7 @@ async fn observe_fault(
         races,
         timeline,
         link_samples,
+        crash_losses: nemesis.crashes_all_nodes().then_some(crash_losses),
     })
 }
 
@@ -229,16 +227,10 @@ async fn check_primary_ports(site: &mut TestSite<'_>, members: &[usize]) -> anyh
     Ok(())
 }
 
-/// Collects the results after a fault, then stops all load but CAS. If the fault destroyed all
-/// sessions, also waits for a new one to be used.
-async fn observe_recovery(nemesis: Nemesis, runner: &FaultRunner<'_>) -> LoadWindow {
+/// Collects the results after a fault, then stops all load but CAS.
+async fn observe_recovery(runner: &FaultRunner<'_>) -> LoadWindow {
     clock::sleep(RECOVERY_TIME).await;
-    let mut after = runner.take_window();
-    let deadline = clock::monotonic() + RELOGIN_TIMEOUT;
-    while nemesis.loses_all_sessions() && after.pairs == 0 && clock::monotonic() < deadline {
-        clock::sleep(Duration::from_secs(1)).await;
-        after.merge(runner.take_window());
-    }
+    let after = runner.take_window();
     runner.logins.iter().for_each(LoginLoad::stop_sending);
     after
 }

@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::Signal;
 
+use super::disk::LoopDisk;
 use super::files::{
     HTTP_PORT, OPS_PORT, PRIMARY_PORT, SiteFiles, TEST_USER, node_name, proxy_folder, run_castor,
 };
@@ -28,9 +29,10 @@ use crate::totp;
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of the disk on which each node writes its audit file.
 const AUDIT_DISK_OPTIONS: &str = "size=1m";
-/// Settings that earlier releases reject, as `castor config reference` lists them.
+/// Settings and values that earlier releases reject, as `castor config reference` lists them.
 const STATE_FOLDER: &str = "state_folder";
 const PRIMARY_LISTEN: &str = "primary_listen";
+const JOURNAL: &str = "\"journal\"";
 
 /// A cluster on virtual hosts. Its processes, mounts and cgroups are removed on drop.
 pub struct TestSite<'a> {
@@ -64,6 +66,8 @@ pub struct SiteNode {
     pub program: Option<PathBuf>,
     /// If set, receives its output instead of the log file.
     log_pipe: Option<LogPipe>,
+    /// If set, holds its state folder.
+    pub(crate) state_disk: Option<LoopDisk>,
 }
 
 impl<'a> TestSite<'a> {
@@ -188,8 +192,11 @@ impl<'a> TestSite<'a> {
         let mut command = vec![castor.display().to_string()];
         command.extend(["serve", "--config", &config].map(str::to_owned));
         if self.supports_setting(index, STATE_FOLDER)? {
-            let state = self.files.path(&format!("{name}/state"));
+            let state = self.state_folder(index);
             command.extend(["--set".to_owned(), format!("node.state_folder={state}")]);
+        }
+        if self.supports_setting(index, JOURNAL)? {
+            command.extend(["--set", "tickets.snapshot=journal"].map(str::to_owned));
         }
         if self.has_primary_port(index)? {
             let listen = socket_address(index, PRIMARY_PORT);
@@ -216,6 +223,10 @@ impl<'a> TestSite<'a> {
         };
         node.process = Some(spec.start()?);
         Ok(())
+    }
+
+    fn state_folder(&self, index: usize) -> String {
+        self.path(&format!("{}/state", node_name(index)))
     }
 
     fn program(&mut self, index: usize) -> anyhow::Result<PathBuf> {
@@ -403,6 +414,13 @@ impl<'a> TestSite<'a> {
         self.cgroups.push(cgroup.clone());
         std::fs::write(cgroup.join("memory.limit_in_bytes"), bytes.to_string())?;
         self.node(index)?.cgroup = Some(cgroup);
+        Ok(())
+    }
+
+    /// Puts the node's state folder on a disk that can lose power. Call this before its first start.
+    pub(crate) fn mount_state_disk(&mut self, index: usize) -> anyhow::Result<()> {
+        let disk = LoopDisk::create(self.state_folder(index).into())?;
+        self.node(index)?.state_disk = Some(disk);
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 //! is. This lets the next run clean up after a killed one (see [`leftovers`]).
 
 pub mod cluster;
+mod disk;
 pub mod files;
 pub mod hosts;
 pub mod leftovers;
