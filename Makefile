@@ -166,7 +166,7 @@ faults: ## real processes in network namespaces, as root: FAULTS="isolate split 
 	@$(TARGET)/release/castor-loadtest faults $(FAULTS) --castor $(TARGET)/release/castor --history $(TARGET)/faults
 
 .PHONY: faults-dose
-faults-dose: ## six of them and three starts of all nodes at once, 4 minutes, as root
+faults-dose: ## six of them, three crashes of all nodes and a power failure, 5 minutes, as root
 	@CARGO="$(CARGO)" .ci/faults-dose
 
 .PHONY: ansible
@@ -230,6 +230,12 @@ bench-cluster: ## three nodes behind nginx against the ceiling of the same nginx
 	@.ci/install-tools demo
 	$(RELEASE)
 	@loadtest/scripts/bench-cluster
+
+.PHONY: bench-journal
+bench-journal: ## the session journal on against off: all in 8 minutes, or some of PARTS="throughput latency restore"
+	@.ci/install-tools journal
+	$(if $(BENCH_PROGRAMS),,$(RELEASE))
+	@.ci/alone loadtest/scripts/bench-journal $(PARTS)
 
 .PHONY: bench-apereo
 bench-apereo: ## three nodes beside three of Apereo CAS with Hazelcast; 10 minutes, BENCH_WARM=300 seconds of them to warm it up

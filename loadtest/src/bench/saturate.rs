@@ -17,6 +17,7 @@ use super::load::target::{LoadTarget, RequestRoute};
 use super::load::{self, LoadOperation, LoadOptions, LoadPlan, LoadResult};
 use super::usage::{self, ProcessGroup};
 use super::{BenchContext, record_end};
+use crate::cli::parsers;
 use crate::clock;
 use crate::histogram::min_samples;
 use crate::progress::ProgressReporter;
@@ -51,6 +52,9 @@ pub struct SaturateOptions {
     /// Measure only the highest rate, without the steps at rising rates
     #[arg(long, conflicts_with = "rate")]
     pub most: bool,
+    /// Request tickets for this many sessions in turn. By default, the connections share at most 32
+    #[arg(long, value_name = "N", value_parser = parsers::sessions())]
+    pub sessions: Option<usize>,
 }
 
 /// The result and CPU usage of one load.
@@ -118,7 +122,10 @@ pub async fn run(
     } else {
         RequestRoute::Proxy
     };
-    let target = LoadTarget::for_cluster(harness, route, load_options.connections).await?;
+    let target = match options.sessions {
+        Some(sessions) => LoadTarget::with_rotating_sessions(harness, route, sessions).await?,
+        None => LoadTarget::for_cluster(harness, route, load_options.connections).await?,
+    };
     let single_step = options.most || options.rate.is_some();
     let has_ramp = !single_step && !options.operation.needs_setup();
     let shares: &[f64] = if has_ramp { &RATE_STEPS } else { &[] };
@@ -385,6 +392,7 @@ mod tests {
             nodes: false,
             rate,
             most: false,
+            sessions: None,
         };
         let mut run = RunRecord::new(
             RunKind::Bench,

@@ -25,6 +25,8 @@ pub struct LoadTarget {
     pub cookies: Vec<String>,
     /// The name of each session in the history.
     pub(super) sessions: Vec<String>,
+    /// Whether each operation takes the next session. Otherwise each worker keeps one.
+    pub(super) rotates_sessions: bool,
     /// Service URLs.
     pub services: Vec<String>,
     /// The user name that every validation must return.
@@ -69,6 +71,27 @@ impl LoadTarget {
         route: RequestRoute,
         connections: usize,
     ) -> anyhow::Result<Arc<Self>> {
+        let sessions = connections.clamp(1, MAX_SESSIONS);
+        Ok(Arc::new(Self::log_in(harness, route, sessions).await?))
+    }
+
+    /// Like [`Self::for_cluster`], but the operations use `sessions` sessions in turn.
+    pub(crate) async fn with_rotating_sessions(
+        harness: &Harness,
+        route: RequestRoute,
+        sessions: usize,
+    ) -> anyhow::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            rotates_sessions: true,
+            ..Self::log_in(harness, route, sessions).await?
+        }))
+    }
+
+    async fn log_in(
+        harness: &Harness,
+        route: RequestRoute,
+        sessions: usize,
+    ) -> anyhow::Result<Self> {
         harness.preflight().await?;
         let base_urls = match route {
             RequestRoute::Proxy => vec![harness.cluster.proxy_url.clone()],
@@ -79,9 +102,7 @@ impl LoadTarget {
                 .map(|n| n.url.clone())
                 .collect(),
         };
-        let users = harness
-            .create_sessions(connections.clamp(1, MAX_SESSIONS))
-            .await?;
+        let users = harness.create_sessions(sessions).await?;
         let path = format!("{}/login", context_path(&harness.cluster.proxy_url));
         let mut cookies = Vec::with_capacity(users.len());
         for user in &users {
@@ -90,12 +111,13 @@ impl LoadTarget {
                 .context("a session without cookie")?;
             cookies.push(cookie.to_str()?.to_owned());
         }
-        Ok(Arc::new(Self {
+        Ok(Self {
             name: "cluster".to_owned(),
             client: harness.client.clone(),
             base_urls,
             cookies,
             sessions: users.into_iter().map(|user| user.session).collect(),
+            rotates_sessions: false,
             services: (0..SERVICE_COUNT)
                 .map(|index| harness.service(index))
                 .collect(),
@@ -103,7 +125,7 @@ impl LoadTarget {
             attributes: ExpectedAttributes::default(),
             issued: Some(IssuedTickets::default()),
             harness: harness.clone(),
-        }))
+        })
     }
 
     /// Targets baseline servers that replay the responses of `original`.
@@ -114,6 +136,7 @@ impl LoadTarget {
             base_urls,
             cookies: original.cookies.clone(),
             sessions: original.sessions.clone(),
+            rotates_sessions: original.rotates_sessions,
             services: original.services.first().cloned().into_iter().collect(),
             user: original.user.clone(),
             attributes: ExpectedAttributes::default(),

@@ -36,8 +36,8 @@ pub struct LoadWorker {
 struct WorkerEndpoint {
     base_url: String,
     connection: RawConnection,
-    /// Complete ticket requests, for each service.
-    issue_requests: Vec<Vec<u8>>,
+    /// The part of a ticket request before the cookies, for each service.
+    issue_prefixes: Vec<Vec<u8>>,
     /// The part of a validation request before the ticket, for each service.
     validate_prefixes: Vec<Vec<u8>>,
     /// The rest of the request after the ticket.
@@ -45,7 +45,7 @@ struct WorkerEndpoint {
 }
 
 impl WorkerEndpoint {
-    fn new(target: &LoadTarget, base: &str, number: usize) -> anyhow::Result<Self> {
+    fn new(target: &LoadTarget, base: &str) -> anyhow::Result<Self> {
         let connection = target.client.raw_connection(base)?;
         let path = context_path(base);
         let agent = concat!("castor-loadtest/", env!("CARGO_PKG_VERSION"));
@@ -53,19 +53,16 @@ impl WorkerEndpoint {
             " HTTP/1.1\r\nHost: {}\r\nUser-Agent: {agent}\r\n",
             connection.authority()
         );
-        let cookies = target.cookies.len().max(1);
-        let cookie = target.cookies.get(number % cookies).map(String::as_str);
-        let cookie = cookie.unwrap_or_default();
         let issue = |service: &String| {
             let service = encode(service);
-            format!("GET {path}/login?service={service}{rest}Cookie: {cookie}\r\n\r\n").into_bytes()
+            format!("GET {path}/login?service={service}{rest}Cookie: ").into_bytes()
         };
         let validate = |service: &String| {
             let service = encode(service);
             format!("GET {path}/serviceValidate?service={service}&ticket=").into_bytes()
         };
         Ok(Self {
-            issue_requests: target.services.iter().map(issue).collect(),
+            issue_prefixes: target.services.iter().map(issue).collect(),
             validate_prefixes: target.services.iter().map(validate).collect(),
             validate_suffix: format!("{rest}\r\n").into_bytes(),
             base_url: base.to_owned(),
@@ -82,7 +79,7 @@ impl LoadWorker {
     pub async fn connect(target: &Arc<LoadTarget>, number: usize) -> anyhow::Result<Self> {
         let mut endpoints = Vec::with_capacity(target.base_urls.len());
         for base in &target.base_urls {
-            let mut endpoint = WorkerEndpoint::new(target, base, number)?;
+            let mut endpoint = WorkerEndpoint::new(target, base)?;
             endpoint
                 .connection
                 .open()
@@ -314,7 +311,16 @@ impl LoadWorker {
         let endpoint_index = wrap_index(index, self.endpoints.len());
         let endpoint = self.endpoints.get_mut(endpoint_index)?;
         let url = self.target.services.get(service)?;
-        let session = self.number % self.target.sessions.len().max(1);
+        let session = if self.target.rotates_sessions {
+            wrap_index(index, self.target.sessions.len())
+        } else {
+            self.number % self.target.sessions.len().max(1)
+        };
+        self.request
+            .clone_from(endpoint.issue_prefixes.get(service)?);
+        self.request
+            .extend_from_slice(self.target.cookies.get(session)?.as_bytes());
+        self.request.extend_from_slice(b"\r\n\r\n");
         let pending = self
             .target
             .harness
@@ -328,10 +334,7 @@ impl LoadWorker {
                     .unwrap_or_default(),
                 service: url.clone(),
             });
-        let reply = endpoint
-            .connection
-            .exchange(endpoint.issue_requests.get(service)?)
-            .await;
+        let reply = endpoint.connection.exchange(&self.request).await;
         let response = read_ticket(reply, url);
         pending.end(|history| virtual_user::ticket_outcome(history, &response));
         match &self.target.issued {
