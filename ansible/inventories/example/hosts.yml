@@ -24,3 +24,4 @@ all:
     castor_cluster_name: example
     castor_public_url: https://sso.example.org/cas
     castor_application: https://app.example.org/
+    castor_journal: true

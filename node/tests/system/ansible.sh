@@ -92,10 +92,22 @@ own_keys() {
   rm secrets/ca.key secrets/http-ca.key
   echo password >vault
   ansible-vault encrypt --vault-password-file vault secrets/keyring secrets/*/*.key
-  play site --check --vault-password-file vault -e castor_secrets="$work/secrets"
+  play site --check --vault-password-file vault -e castor_secrets="$work/secrets" -e castor_journal=true
   same
 }
 all own_keys
+
+# A new cluster has a journal. The play starts stopped nodes one after the other, and they restore a session.
+restored() {
+  local rest=(curl -sS --fail --cacert clusters/site/authority/http-ca.pem) session name
+  session=$("${rest[@]}" -o /dev/null -w '%header{location}' -d "username=$(account user)" -d "password=$(account password)" \
+    https://sso.example.org/cas/v1/tickets)
+  for name in $first; do on "${hosts[$name]}" 'systemctl stop castor'; done
+  play site
+  within 30 "the restored session" "${rest[@]}" "$session"
+}
+account() { sed -n "/^$1 = /{s/.* = \"\(.*\)\"/\1/p;q}" "$repository/loadtest/scenarios/accounts.toml"; }
+all restored
 
 # People sign in from now on.
 "$loadtest" swarm --url https://sso.example.org/cas --ca clusters/site/authority/http-ca.pem --i-own-this-target \

@@ -19,6 +19,8 @@ import tempfile
 from pathlib import Path
 from typing import Any, Dict, Optional
 
+# Only written if true, because earlier releases refuse the key.
+JOURNAL = "journal = true\n"
 HEAD = re.compile(r"(?m)^(?=[ \t]*\[{1,2}[\w.-]+\]{1,2}[ \t]*(?:#.*)?$)")
 
 
@@ -61,11 +63,21 @@ def node_text(text: str, wanted: Dict[str, Any]) -> str:
     return merge(text, wanted["extra_config"])
 
 
+def has_journal(wanted: Dict[str, Any], folder: Path) -> bool:
+    """Unless the inventory decides, a new cluster gets a journal, and an existing one stays as it is."""
+    if wanted["journal"] != "default" or wanted["own_keys"]:
+        return bool(wanted["journal"] == "on")
+    plan = folder / "plan.toml"
+    return not (folder / "authority").exists() or (plan.exists() and JOURNAL in plan.read_text(encoding="utf-8"))
+
+
 def setup(wanted: Dict[str, Any], folder: Path) -> None:
     """Runs `castor setup write` in `folder`."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     plan = folder / "plan.toml"
-    plan.write_text(wanted["plan"], encoding="utf-8")
+    comment, _, settings = wanted["plan"].partition("\n")
+    journal = JOURNAL if has_journal(wanted, folder) else ""
+    plan.write_text(f"{comment}\n{journal}{settings}", encoding="utf-8")
     program = wanted["program"]
     # The program goes into one archive alone, below: it is the largest part.
     command = [program, "setup", "write", str(plan), "--dir", str(folder), "--program", "/dev/null", "--json"]

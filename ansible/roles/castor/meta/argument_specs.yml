@@ -91,6 +91,11 @@ argument_specs:
         description: Addresses beside loopback that may read health and metrics. By default those of the group castor_monitoring.
         type: list
         elements: str
+      castor_journal:
+        description: >-
+          Whether the nodes keep a journal, so that sessions survive a crash of all nodes. By default true for a new `castor_setup`
+          folder, and otherwise as in the last run. With `castor_secrets` there is no such folder, and the default is false.
+        type: bool
       castor_extra_config:
         description: TOML for the configuration. Sections that it has already are extended, and keys replaced.
         type: str

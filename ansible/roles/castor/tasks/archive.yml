@@ -40,6 +40,7 @@
       cluster_port: "{{ castor_cluster_port }}"
       trusted_proxies: "{{ castor_trusted_proxies }}"
       request_id_header: "{{ castor_request_id_header }}"
+      journal: "{{ castor_journal | bool | ternary('on', 'off') if castor_journal is defined else 'default' }}"
       extra_config: "{{ castor_extra_config | string }}"
   delegate_to: localhost
   become: false

@@ -429,11 +429,14 @@ fn extract_common_settings(
         item.and_then(Item::as_value)
             .map(|value| value.clone().decorated("", "").to_string())
     };
-    let overridden = PLAN_SETTINGS
-        .into_iter()
+    // If the plan does not decide about the journal, a new node must match the running ones.
+    let snapshot = Some("tickets.snapshot").filter(|key| value(&planned, key).is_some());
+    let plan_settings = PLAN_SETTINGS.into_iter().chain(snapshot);
+    let overridden = plan_settings
+        .clone()
         .filter(|key| value(&settings, key) != value(&planned, key));
     let overridden = overridden.collect();
-    for key in GENERATED_SETTINGS.into_iter().chain(PLAN_SETTINGS) {
+    for key in GENERATED_SETTINGS.into_iter().chain(plan_settings) {
         remove_key(settings.as_table_mut(), key);
     }
     let text = settings.to_string();
@@ -567,6 +570,20 @@ mod tests {
         let (common, overridden) = extract_common_settings(&settings, PLANNED_TEXT).unwrap();
         assert_eq!(overridden, ["http.trusted_proxies"]);
         assert!(!common.contains("10.0.0.11"), "{common}");
+    }
+
+    #[test]
+    fn exported_journal_setting_stays_unless_plan_has_one() {
+        let with = |mode: &str| format!("{PLANNED_TEXT}[tickets]\nsnapshot = \"{mode}\"\n");
+        for (planned, is_kept, reported) in [
+            (PLANNED_TEXT.to_owned(), true, &[][..]),
+            (with("journal"), false, &[]),
+            (with("off"), false, &["tickets.snapshot"]),
+        ] {
+            let (common, overridden) = extract_common_settings(&with("journal"), &planned).unwrap();
+            assert_eq!(common.contains("snapshot"), is_kept, "{planned}");
+            assert_eq!(overridden, reported);
+        }
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct SetupPlan {
     pub(super) user: String,
     pub(super) monitoring: Vec<String>,
     pub(super) accept_mfa_without_quorum: bool,
+    /// `None`, as in plans of earlier releases, leaves `tickets.snapshot` to the common settings.
+    pub(super) journal: Option<bool>,
     /// `None` lets setup choose them.
     pub(super) voters: Option<VoterSet>,
     /// The addresses of the reverse proxies that serve `public_url`.
@@ -133,7 +135,8 @@ impl PlanParser {
             is_valid.then(|| text.to_owned())
         });
         let (monitoring, voters) = (self.take_monitoring(), self.take_voters());
-        let accept_mfa_without_quorum = self.take_bool("accept_mfa_without_quorum");
+        let accept_mfa_without_quorum = self.take_bool("accept_mfa_without_quorum") == Some(true);
+        let journal = self.take_bool("journal");
         let mut proxy = match self.table.remove("proxy") {
             Some(Value::Table(table)) => Self {
                 table,
@@ -165,6 +168,7 @@ impl PlanParser {
             user: user?,
             monitoring,
             accept_mfa_without_quorum,
+            journal,
             voters,
             proxies: proxies?,
             public_certificate,
@@ -204,13 +208,12 @@ impl PlanParser {
         parsed
     }
 
-    /// A missing key is false.
-    fn take_bool(&mut self, key: &str) -> bool {
-        let raw = self.table.remove(key).unwrap_or(Value::Boolean(false));
+    fn take_bool(&mut self, key: &str) -> Option<bool> {
+        let raw = self.table.remove(key)?;
         if !raw.is_bool() {
             self.report(key, &format!("expected true or false, found {raw}"));
         }
-        raw.as_bool() == Some(true)
+        raw.as_bool()
     }
 
     /// Accepts one address or a list.

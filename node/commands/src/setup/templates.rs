@@ -38,6 +38,8 @@ pub struct NodeTemplateParams {
     /// The MFA voters.
     pub voters: Vec<String>,
     pub accept_without_quorum: bool,
+    /// The value of `tickets.snapshot`.
+    pub snapshot: &'static str,
     pub audit: String,
     /// TOML to append.
     #[serde(rename = "more")]

@@ -546,6 +546,11 @@ fn node_params(
             .collect(),
         voters: voters.iter().map(ToString::to_string).collect(),
         accept_without_quorum: plan.accept_mfa_without_quorum,
+        snapshot: match plan.journal {
+            Some(true) => "journal",
+            Some(false) => "off",
+            None => "",
+        },
         audit: "/var/log/castor/audit.log".to_owned(),
         extra_sections: String::new(),
     }

@@ -111,6 +111,25 @@ fn node_archive_passes_preflight() {
 }
 
 #[test]
+fn only_new_plans_turn_the_journal_on() {
+    let setup = SetupFixture::new();
+    for (line, expected) in [
+        ("journal = true", Some("snapshot = \"journal\"")),
+        ("journal = false", Some("snapshot = \"off\"")),
+        ("", None),
+    ] {
+        setup
+            .write(&PLAN_TEMPLATE.replace("journal = true", line))
+            .unwrap();
+        let text = std::fs::read_to_string(setup.unpack("cas1").join("castor.toml")).unwrap();
+        assert_eq!(
+            text.lines().find(|line| line.starts_with("snapshot")),
+            expected
+        );
+    }
+}
+
+#[test]
 fn adding_node_keeps_existing_files() {
     let setup = SetupFixture::new();
     let first = setup.write(PLAN_TEMPLATE).unwrap();
