@@ -52,9 +52,15 @@ secrets: []
 # An existing TLS Secret for HTTPS from the ingress controller to the pods. Without it, they use plain HTTP.
 tlsSecret: ""
 
+# Whether the pods keep a journal on their volumes, so that sessions survive the loss of all pods.
+# With null, `helm install` turns it on if there are volumes, and `helm upgrade` leaves it as it is.
+# `helm template` and Argo CD cannot tell the two apart, so they need true.
+journal: null
+
 persistence:
   # Without volumes, stored definitions, second factors, keys and bans are lost if all pods are replaced together.
   enabled: true
+  # With the journal, at least twice the memory limit. Helm cannot change it after the installation.
   size: 1Gi
   storageClass: ""
 

@@ -35,7 +35,8 @@ x-node: &node
   healthcheck:
     test: [CMD, /usr/bin/castor, health]
     interval: 5s
-    start_period: 60s
+    # Includes the wait for the journals of the other nodes.
+    start_period: 3m
 
 # Only these containers see the token of the first three nodes.
 x-join: &join

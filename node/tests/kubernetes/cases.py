@@ -358,6 +358,78 @@ def flood_memory(place: Path) -> None:
         users.check_sessions()
 
 
+def check_restored(release: Release, users: load.Users, size: int) -> None:
+    release.wait_healthy(size)
+    release.wait_for_service()
+    users.check_sessions()
+    check_no_restarts(release)
+
+
+def restore_sessions(place: Path) -> None:
+    """Sessions and logouts survive when all pods are deleted, killed or scaled to zero. The fourth pod leaves when it stops."""
+    with Release(place, replicas=4) as release:
+
+        def delete() -> None:
+            release.kubectl("delete", "pods", "--all")
+
+        def kill() -> None:
+            release.freeze(4)
+            release.kubectl("delete", "pods", "--all", "--grace-period=1")
+
+        def scale_to_zero() -> None:
+            release.kubectl("scale", "statefulset/castor", "--replicas=0")
+            wait_until("no pods", lambda: not release.pods())
+            release.kubectl("scale", "statefulset/castor", "--replicas=4")
+
+        release.wait_healthy(4)
+        users = release.log_users_in()
+        for stop in [delete, kill, scale_to_zero]:
+            began = time.monotonic()
+            users.end_session()
+            stop()
+            check_restored(release, users, 4)
+            print(f"  {stop.__name__}: healthy after {time.monotonic() - began:.0f} s")
+
+
+def miss_journal(place: Path) -> None:
+    """If a killed pod does not return, the others name it, pass their probes while they wait, and start empty."""
+    with Release(place, handoverSeconds=1) as release:
+        release.wait_healthy(3)
+        users = release.log_users_in()
+        users.end_session()
+        release.freeze(3)
+        release.kubectl("scale", "statefulset/castor", "--replicas=2")
+        release.kubectl("delete", "pods", "--all", "--grace-period=1")
+        began = time.monotonic()
+        wait_until("two ready pods", lambda: len(release.ready_pods()) == 2)
+        print(f"  ready after {time.monotonic() - began:.0f} s")
+        release.wait_for_service()
+        assert any("journal" in line and "castor-2" in line for line in release.kubectl("logs", "castor-0").splitlines())
+        assert {browser.visit() for browser in users.browsers} == {load.NO_SESSION}
+        check_no_restarts(release)
+
+
+def keep_journal_setting(place: Path) -> None:
+    """A single pod keeps its sessions through an upgrade. An upgrade turns the journal neither on nor off unasked."""
+    with Release(place, replicas=1) as release:
+        release.wait_healthy(1)
+        users = release.log_users_in()
+        users.end_session()
+        release.upgrade(podAnnotations={"step": "restart"})
+        release.wait_rolled_out(1)
+        check_restored(release, users, 1)
+        variable = 'jsonpath={..env[?(@.name=="CASTOR_TICKETS__SNAPSHOT")].value}'
+        steps: list[tuple[dict[str, object], str]] = [
+            ({"settings": 'tickets.snapshot = "on-stop"'}, ""),
+            ({}, ""),
+            ({"journal": True}, "journal"),
+            ({"journal": False}, "off"),
+        ]
+        for values, expected in steps:
+            release.upgrade(updateStrategy="OnDelete", **values)
+            assert release.kubectl("get", "statefulset/castor", "-o", variable) == expected, values
+
+
 CASES: list[Callable[[Path], None]] = [
     install,
     scale,
@@ -375,6 +447,10 @@ CASES: list[Callable[[Path], None]] = [
     reinstall,
     keep_last_pod,
     flood_memory,
+    restore_sessions,
+    miss_journal,
+    keep_journal_setting,
+    compose.restore_sessions,
 ]
 
 

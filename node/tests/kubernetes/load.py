@@ -23,6 +23,7 @@ DEFINITION = json.dumps({"@class": "org.apereo.cas.services.CasRegisteredService
 # A code works once, so each of them logs in less often than every 30 s. Replays also count against a user's rate limit.
 MFA_USERS = [f"mfa{number}" for number in range(600)]
 SETTINGS = f"[factors]\ndemanded_of = {json.dumps(MFA_USERS)}\n"
+NO_SESSION = "FAILED: session lost"
 SECRET = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 DEVICES = json.dumps([{"username": user, "secretKey": SECRET, "name": "phone"} for user in MFA_USERS])
 
@@ -89,7 +90,7 @@ class Browser:
         """Gets a ticket by SSO, and validates it."""
         status, target = self.send("/login?" + urlencode({"service": SERVICE}))
         if "ticket=" not in target:
-            return "FAILED: session lost" if status == 200 else f"FAILED ticket: {status}"
+            return NO_SESSION if status == 200 else f"FAILED ticket: {status}"
         status, answer = self.send("/p3/serviceValidate?" + urlencode({"service": SERVICE, "ticket": target.split("ticket=")[1]}))
         return "validation" if "authenticationSuccess" in answer else f"FAILED validation: {status} {' '.join(answer.split())[-200:]}"
 
@@ -100,6 +101,7 @@ class Users:
     def __init__(self, url: str, ca_file: Path, list_pods: Callable[[], list[str]] = list) -> None:
         self.url, self.ca_file, self.list_pods = url, ca_file, list_pods
         self.replays = 0
+        self.ended_cookies: list[dict[str, str]] = []
         self.mfa_users = cycle(MFA_USERS)
         self.browsers = [Browser(url, ca_file) for _ in range(12)]
         assert {browser.log_in("plain") for browser in self.browsers} == {"login"}
@@ -107,6 +109,17 @@ class Users:
     def check_sessions(self) -> None:
         outcomes = Counter(browser.visit() for browser in self.browsers)
         assert set(outcomes) == {"validation"}, outcomes
+        for cookies in self.ended_cookies:
+            for pod in self.list_pods() or [""]:
+                browser = Browser(self.url, self.ca_file, pod)
+                browser.cookies = dict(cookies)
+                assert (outcome := browser.visit()) == NO_SESSION, f"after a logout: {outcome}"
+
+    def end_session(self) -> None:
+        """Logs one browser out, but keeps its cookie."""
+        browser = self.browsers.pop(0)
+        self.ended_cookies.append(dict(browser.cookies))
+        assert browser.send("/logout")[0] == 200
 
     def log_in_and_replay(self, user: str) -> str:
         """Logs in through the proxy, and then tries the same code at every pod."""

@@ -1,6 +1,8 @@
 """A Helm release in a namespace with the restricted pod standard, behind an nginx that stands in for the ingress controller."""
 
 import json
+import os
+import signal
 import subprocess
 from itertools import count
 from pathlib import Path
@@ -141,10 +143,17 @@ class Release:
     def wait_for_quorum(self) -> None:
         wait_until("the MFA quorum", lambda: self.status().get("mfa_quorum") and not self.status().get("votes_on_codes_in_seconds"))
 
+    def wait_for_service(self) -> None:
+        wait_until("the Service", lambda: load.Browser(self.url, self.place / "tls/tls.crt").send("/login")[0] == 200)
+
     def log_users_in(self) -> load.Users:
-        ca_file = self.place / "tls/tls.crt"
-        wait_until("the Service", lambda: load.Browser(self.url, ca_file).send("/login")[0] == 200)
-        return load.Users(self.url, ca_file, self.list_addresses)
+        self.wait_for_service()
+        return load.Users(self.url, self.place / "tls/tls.crt", self.list_addresses)
+
+    def freeze(self, size: int) -> None:
+        """Kubernetes always sends SIGTERM first. A frozen server does nothing more until SIGKILL ends it."""
+        for process in [self.find_process(number) for number in range(size)]:
+            os.kill(int(process.name), signal.SIGSTOP)
 
     def find_process(self, number: int) -> Path:
         """The folder of the server of a pod below /proc."""

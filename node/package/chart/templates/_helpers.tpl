@@ -80,6 +80,24 @@ factors.voters = {{ toJson $voters }}
 {{- end }}
 {{- end }}
 
+{{/* The value of tickets.snapshot, or empty to leave it to castor.toml. */}}
+{{- define "castor.snapshot" -}}
+{{- if kindIs "bool" .Values.journal }}
+{{- ternary "journal" "off" .Values.journal }}
+{{- else if and .Values.persistence.enabled (not (regexMatch `(?m)^[^#\n]*\bsnapshot["']?\s*=` .Values.settings)) }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "castor.name" .) }}
+{{- range dig "spec" "template" "spec" "containers" list $set }}
+{{- range .env }}
+{{- if and (eq .name "CASTOR_TICKETS__SNAPSHOT") (eq (toString .value) "journal") }}journal{{ end }}
+{{- end }}
+{{- end }}
+{{- /* `helm template` always claims to install. Unlike a cluster, it does not even return an empty list. */}}
+{{- if and .Release.IsInstall (not $set) }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}journal{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The other settings that follow from the values. They override castor.toml. */}}
 {{- define "castor.settings" -}}
 {{- $name := include "castor.name" . }}
@@ -98,6 +116,9 @@ CASTOR_HTTP__PREFIX: {{ include "castor.prefix" . | quote }}
 CASTOR_HTTP__TRUSTED_PROXIES: {{ toJson .Values.trustedProxies | quote }}
 CASTOR_OPS__LISTEN: "{{ $any }}:8444"
 CASTOR_OPS__ALLOW: {{ toJson .Values.monitoring.allow | quote }}
+{{- with include "castor.snapshot" . }}
+CASTOR_TICKETS__SNAPSHOT: {{ quote . }}
+{{- end }}
 {{- with .Values.requestIdHeader }}
 CASTOR_HTTP__REQUEST_ID_HEADER: {{ quote . }}
 {{- end }}
