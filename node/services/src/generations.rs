@@ -164,7 +164,8 @@ impl ServiceState {
     }
 }
 
-fn is_disabled(service: &RegisteredService) -> bool {
+/// Returns whether a service is disabled on purpose, rather than by an error in its definition.
+pub fn is_disabled(service: &RegisteredService) -> bool {
     service.status == DefinitionStatus::Valid && !service.access.is_enabled()
 }
 

@@ -13,6 +13,7 @@ use castor_ldap::state::is_disabled;
 use castor_proto::message::Phase;
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
 use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::RestoreStatus;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
@@ -27,6 +28,8 @@ use castor_util::mass_removal::is_plausible_removal;
 
 /// The longest delay before a missing user is looked up again.
 const MAX_RECHECK_DELAY: Duration = Duration::from_secs(30);
+/// After this long, the restored nodes see each other as ready, and so agree on their shares.
+const RESTORE_SETTLE_TIME: Duration = Duration::from_secs(3);
 /// After more failures, the source is considered down.
 const MAX_LOOKUP_FAILURES: usize = 5;
 
@@ -131,8 +134,9 @@ async fn watch_database(
     problems: SourceProblems,
 ) {
     let (problem, interval) = (problems.new_slot(), database.absent_after());
+    let pause = interval / 5 * 4;
+    wait_for_first_check(&handle, pause).await;
     loop {
-        sleep(interval / 5 * 4).await;
         check_once(
             AccountSource::Database(&database),
             interval,
@@ -141,6 +145,7 @@ async fn watch_database(
             &problem,
         )
         .await;
+        sleep(pause).await;
     }
 }
 
@@ -204,9 +209,9 @@ async fn poll_directory(
 ) {
     // The two scans also take time, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
+    wait_for_first_check(handle, pause).await;
     // Accounts cannot be checked if the directory lets users read only their own entries.
     while directory.directory().can_search() {
-        sleep(pause).await;
         if directory.may_poll() {
             let interval = directory.absent_after();
             check_once(
@@ -218,7 +223,43 @@ async fn poll_directory(
             )
             .await;
         }
+        sleep(pause).await;
     }
+}
+
+/// Skips the pause after a restore, because no node has checked the accounts during the outage.
+async fn wait_for_first_check(handle: &ReplicationHandle, pause: Duration) {
+    wait_until_started(handle).await;
+    let is_overdue = has_restored_journal(handle).await;
+    sleep(if is_overdue {
+        pause.min(RESTORE_SETTLE_TIME)
+    } else {
+        pause
+    })
+    .await;
+}
+
+/// Waits until the node has all sessions, and the stored definitions that their logout requests
+/// need.
+pub(super) async fn wait_until_started(handle: &ReplicationHandle) {
+    // This fails only if replication has stopped, which ends the process.
+    let _ = handle
+        .progress()
+        .wait_for(|progress| progress.bootstrapped)
+        .await;
+    while handle.is_readiness_blocked() {
+        // A node that is drained while it starts never becomes ready.
+        handle.ready_within(Duration::from_secs(1)).await;
+    }
+}
+
+pub(super) async fn has_restored_journal(handle: &ReplicationHandle) -> bool {
+    let restore = handle
+        .status()
+        .await
+        .ok()
+        .and_then(|status| status.journal?.restore);
+    matches!(restore, Some(RestoreStatus::Restored { .. }))
 }
 
 async fn check_once(

@@ -77,6 +77,11 @@ impl Assembly {
                 Arc::clone(reloader),
                 saml.clone(),
                 inputs.services.registry(),
+                deprovisioning::check_restored_sessions(
+                    operators.clone(),
+                    Arc::clone(&inputs.users),
+                    handle.clone(),
+                ),
             ))
         });
         let generations = components.documents.clone().map(|documents| {

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use castor_replication::driver::ReplicationHandle;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::account_checks::wait_until_started;
 use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVAL_GRACE_PERIOD};
 use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
@@ -25,6 +26,8 @@ use castor_user::{User, UserName};
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_secs(5), REMOVAL_GRACE_PERIOD];
 /// The pause before retrying when sessions could not be ended.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long the check of restored sessions may keep the node from serving.
+const MAX_START_DELAY: Duration = Duration::from_secs(10);
 
 /// Starts the task that watches the users file.
 pub(super) fn spawn(
@@ -33,21 +36,28 @@ pub(super) fn spawn(
     factors: Option<MfaManager>,
     handle: &ReplicationHandle,
 ) -> JoinHandle<()> {
-    let (users, mut progress, handle) = (Arc::clone(users), handle.progress(), handle.clone());
+    let (users, handle) = (Arc::clone(users), handle.clone());
     tokio::spawn(async move {
-        // Before the bootstrap is complete, the node does not have all sessions.
-        if progress
-            .wait_for(|progress| progress.bootstrapped)
-            .await
-            .is_err()
-        {
-            return;
-        }
+        wait_until_started(&handle).await;
         tokio::join!(
             watch_removed_users(&admin, factors.as_ref(), &users),
             watch_reassigned_names(&admin, &users, &handle)
         );
     })
+}
+
+/// Ends the restored sessions of users who were disabled or replaced while no node was running.
+pub(super) async fn check_restored_sessions(
+    admin: Admin,
+    users: Arc<FileAuthenticator>,
+    handle: ReplicationHandle,
+) {
+    let check = async {
+        end_sessions(&admin, &users, || select_deprovisioned(&users)).await;
+        end_sessions(&admin, &users, || select_old_owners(&handle, &users)).await;
+    };
+    // After a timeout, the watching task ends the rest.
+    let _ = timeout(MAX_START_DELAY, check).await;
 }
 
 async fn watch_removed_users(
@@ -56,13 +66,7 @@ async fn watch_removed_users(
     users: &Arc<FileAuthenticator>,
 ) {
     // Read again for each attempt, because a user may be back in the file.
-    let build_filter = || {
-        let names = Some(users.deprovisioned_users()).filter(|names| !names.is_empty())?;
-        Some(SessionFilter {
-            users: Some(Arc::new(names)),
-            ..SessionFilter::default()
-        })
-    };
+    let build_filter = || select_deprovisioned(users);
     loop {
         users.wait_for_deprovisioning().await;
         end_sessions(admin, users, build_filter).await;
@@ -90,19 +94,34 @@ async fn watch_reassigned_names(
     users: &FileAuthenticator,
     handle: &ReplicationHandle,
 ) {
-    let build_filter = || {
-        let owners = Some(find_old_owners(handle, users)).filter(|owners| !owners.is_empty())?;
-        Some(SessionFilter {
-            accounts: Some(Arc::new(owners)),
-            ..SessionFilter::default()
-        })
-    };
+    let build_filter = || select_old_owners(handle, users);
     loop {
         users.wait_for_reload().await;
         end_sessions(admin, users, build_filter).await;
         sleep(RECHECK_DELAYS[0]).await;
         end_sessions(admin, users, build_filter).await;
     }
+}
+
+fn select_deprovisioned(users: &FileAuthenticator) -> Option<SessionFilter> {
+    let names = Some(users.deprovisioned_users()).filter(|names| !names.is_empty())?;
+    Some(SessionFilter {
+        users: Some(Arc::new(names)),
+        ..SessionFilter::default()
+    })
+}
+
+fn select_old_owners(
+    handle: &ReplicationHandle,
+    users: &FileAuthenticator,
+) -> Option<SessionFilter> {
+    let owners = users
+        .has_account_ids()
+        .then(|| find_old_owners(handle, users));
+    Some(SessionFilter {
+        accounts: Some(Arc::new(owners.filter(|owners| !owners.is_empty())?)),
+        ..SessionFilter::default()
+    })
 }
 
 /// Returns the (name, id) pairs in sessions that no longer match the users file.

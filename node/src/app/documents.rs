@@ -25,8 +25,7 @@ use castor_preflight::NodeInputs;
 use castor_services::ServiceRegistry;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::file::ServiceFolder;
-use castor_services::generations::GenerationEnds;
-use castor_services::generations::ServiceState;
+use castor_services::generations::{GenerationEnds, ServiceState, is_disabled};
 use castor_services::stored::StoredDefinition;
 use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;
@@ -272,6 +271,7 @@ pub(super) async fn apply_changes(
     reloader: Arc<Reloader>,
     saml: IdpRefresher,
     services: Arc<ServiceRegistry>,
+    check_restored_sessions: impl Future<Output = ()>,
 ) {
     let mut changes = documents.subscribe();
     documents.wait_until_caught_up().await;
@@ -286,6 +286,10 @@ pub(super) async fn apply_changes(
     super::generations::merge(&documents, &services);
     let clock = handle.clone();
     services.watch_generations(move || clock.now());
+    if super::account_checks::has_restored_journal(&handle).await {
+        revoke_disabled_services(&services, &handle);
+        check_restored_sessions.await;
+    }
     handle.block_readiness(false);
     while changes.changed().await.is_ok() {
         let current = (
@@ -302,6 +306,17 @@ pub(super) async fn apply_changes(
         saml.refresh().await;
         documents.mark_applied(digests.1);
     }
+}
+
+/// Ends the generation of each disabled service that has an earlier end. Other starts take its file
+/// for outdated, but after a restore no peer can have observed the change.
+fn revoke_disabled_services(services: &ServiceRegistry, handle: &ReplicationHandle) {
+    let (snapshot, recorded) = (services.snapshot(), services.generations.ends());
+    let disabled = snapshot
+        .iter()
+        .filter(|service| is_disabled(service) && recorded.contains_key(&service.id));
+    let ends = disabled.map(|service| (service.id, handle.now()));
+    services.generations.merge(&ends.collect());
 }
 
 async fn apply(documents: &Documents, live: &LiveConfig, reloader: &Arc<Reloader>) {

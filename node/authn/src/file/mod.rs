@@ -362,6 +362,15 @@ impl FileAuthenticator {
         self.removals.reloaded.notified().await;
     }
 
+    /// Returns whether any user has a stable id.
+    pub fn has_account_ids(&self) -> bool {
+        let users = self.users.load();
+        users
+            .by_name
+            .values()
+            .any(|user| user.account_id.id().is_some())
+    }
+
     /// Returns the stable id of the user with exactly this name.
     pub fn account_id(&self, name: &str) -> Option<String> {
         let users = self.users.load();

@@ -33,6 +33,7 @@ use castor_audit::Audit;
 use castor_cluster::tickets::{PendingLogout, Tickets, VisitedServices};
 use castor_config::{Config, LiveConfig};
 use castor_outbound::{CallTarget, NetworkScope, OutboundClient, PostBody};
+use castor_replication::driver::Readiness;
 use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, ServiceRegistry};
 use castor_user::User;
@@ -465,9 +466,14 @@ impl SingleLogout {
             let Ok(permit) = Arc::clone(&self.shared.pending).acquire_owned().await else {
                 return;
             };
-            let Some(pending) = self.shared.deps.tickets.next_pending_logout().await else {
+            let tickets = &self.shared.deps.tickets;
+            let Some(pending) = tickets.next_pending_logout().await else {
                 return;
             };
+            // A starting node lacks the stored definitions, and would skip their services for good.
+            while tickets.readiness() == Readiness::Bootstrapping {
+                tickets.wait_until_ready(Duration::from_secs(1)).await;
+            }
             let end = SessionEnd::from(pending);
             if self.shared.needs_notification(&end) {
                 // Uses the permit taken above: no other node sends these requests, so they must not be dropped.
