@@ -95,7 +95,6 @@ pub async fn end_session(
         return Ok(LogoutOutcome::default());
     };
     let found = context.sso.tickets.find_session(id).await;
-    let may_exist_elsewhere = matches!(found, SessionLookup::NotFound | SessionLookup::Undecided);
     let principal = match found {
         SessionLookup::Live(session) | SessionLookup::Idle(session) => Some(session.tgt.principal),
         SessionLookup::Ended | SessionLookup::NotFound | SessionLookup::Undecided => None,
@@ -122,11 +121,11 @@ pub async fn end_session(
     {
         end_sibling_sessions(context, login.family_alias(id.key())).await;
     }
-    let partial = (ended.existed || may_exist_elsewhere) && ended.unacknowledged > 0;
+    let partial = ended.unacknowledged > 0;
     let end = SessionEnd {
         principal: principal.clone(),
         visited: ended.visited,
-        partial: ended.unacknowledged > 0,
+        partial,
         requester,
         ..session_end(context.client, id, SessionEndReason::Logout)
     };
