@@ -25,6 +25,7 @@ mod drain;
 mod failures;
 mod first_cluster;
 mod hook;
+mod journal;
 mod keys;
 mod lag;
 mod masks;
