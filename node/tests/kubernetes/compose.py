@@ -83,7 +83,8 @@ def start(place: Path) -> Iterator[load.Users]:
         run(*CASTOR, "services", "put", "-", given=load.DEFINITION)
         yield load.Users(URL, place / "tls/tls.crt")
     except AssertionError:
-        print(attempt("docker-compose", "logs", "--tail=15").stdout)
+        log = attempt("docker-compose", "logs").stdout.splitlines()
+        print(*[line for line in log if '"who"' not in line][-150:], attempt(*CASTOR, "status").stdout, sep="\n")
         raise
     finally:
         attempt("docker-compose", "down", "--volumes", "--timeout=1")
