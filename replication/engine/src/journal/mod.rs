@@ -11,8 +11,6 @@
 //! **Differences.** Failure detection is unreliable here. A node that is cut off takes itself for
 //! the last survivor, so a revocation is complete only if every peer has confirmed it.
 
-mod closed_set;
-mod downtime;
 pub(crate) mod io;
 pub(crate) mod reports;
 mod restore;

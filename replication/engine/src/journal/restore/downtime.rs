@@ -3,8 +3,8 @@
 use castor_proto::journal::JournalContents;
 use castor_proto::time::{TicketTime, WallMs};
 
-use super::status::ClockProblem;
 use crate::clock::ticket_time::upper_median;
+use crate::journal::status::ClockProblem;
 use crate::store::apply::MAX_TICKET_LIFETIME_MS;
 
 /// The clock of a host, and how long its process has run.
