@@ -94,6 +94,7 @@ impl Engine {
             }
             JournalResponse::Written(outcome) => {
                 self.journal.writer.on_written(outcome, now);
+                self.on_header_written();
                 if outcome.has_more_work {
                     self.timers.set(now + COMPACTION_PAUSE, Timer::Journal);
                 }

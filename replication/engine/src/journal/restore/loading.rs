@@ -19,7 +19,14 @@ impl Engine {
             FoundJournal::Nothing | FoundJournal::DiscardOrder => JournalHeader::default(),
         });
         self.journal.restore.header = self.journal.writer.inherited.clone();
-        self.set_restore_stage(self.journal.restore.stage.max(RestoreStage::Waiting));
+    }
+
+    /// Offers the journal once it records this process's start. The peers then add the process to
+    /// their rosters, and without that record a crash would leave no set closed.
+    pub(in crate::journal) fn on_header_written(&mut self) {
+        if self.journal.restore.stage == RestoreStage::Opening {
+            self.set_restore_stage(RestoreStage::Waiting);
+        }
     }
 
     /// Requests the section that the current stage needs.
