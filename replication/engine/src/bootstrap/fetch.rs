@@ -401,7 +401,7 @@ impl Engine {
             if reason != StartBlocked::UnreachedNodes {
                 self.postpone_restore();
             }
-            return;
+            return self.follow_restore();
         }
         if !self.advance_restore() {
             return;

@@ -106,6 +106,14 @@ impl Engine {
         }
     }
 
+    /// Takes part in a peer's restore while rule 40 blocks this node. That peer may start a cluster,
+    /// and would otherwise wait for this journal forever.
+    pub(crate) fn follow_restore(&mut self) {
+        if self.has_peer_in(RestoreStage::LoadingRevocations..RestoreStage::Active) {
+            self.advance_restore();
+        }
+    }
+
     /// Returns the stage, or `None` without a journal.
     pub(crate) fn restore_stage(&self) -> Option<RestoreStage> {
         self.config
