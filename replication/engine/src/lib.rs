@@ -454,7 +454,13 @@ impl Engine {
         }
         peer.heard_at = mono;
         peer.suspect = false;
-        self.dispatch(from, message);
+        let reads_store = matches!(
+            message,
+            PeerMessage::RoundRequest { .. } | PeerMessage::Find { .. }
+        );
+        if !(reads_store && self.withholds_sessions_from(from)) {
+            self.dispatch(from, message);
+        }
     }
 
     fn dispatch(&mut self, from: &Member, message: PeerMessage) {

@@ -150,7 +150,7 @@ impl Engine {
 
     /// Starts a comparison with this peer, unless one is running.
     pub(crate) fn compare_with(&mut self, peer: &Member) {
-        if self.is_comparing(peer) {
+        if self.is_comparing(peer) || self.withholds_sessions_from(peer) {
             return;
         }
         let gap = self.peers.by_member_mut(peer).and_then(|peer| {

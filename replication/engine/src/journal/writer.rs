@@ -352,6 +352,14 @@ impl Engine {
         self.journal_health().is_faulty()
     }
 
+    /// Returns whether rule J8 keeps restored sessions from a process. A node without a journal does
+    /// not wait for a restore, and would get them by a comparison or a lookup.
+    pub(crate) fn withholds_sessions_from(&mut self, member: &Member) -> bool {
+        let has_sessions =
+            self.journal.restore.stage == RestoreStage::LoadingSessions || self.has_restored();
+        has_sessions && !self.bootstrap.is_done() && !self.may_donate_to(member)
+    }
+
     /// Makes this process the journal's writer, and returns whether it may serve (rule J5).
     pub(crate) fn activate_journal(&mut self) -> bool {
         if !self.config.has_journal {
