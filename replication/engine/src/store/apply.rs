@@ -53,8 +53,16 @@ impl Engine {
         let tolerance = self.config.tolerance_ms;
         // A node with an unsynchronized clock skips the time checks (rule 10).
         let has_time = || self.clock.is_synchronized();
+        // A ticket from an overruled clock may expire that late, and it must be possible to end it.
+        let ends_stored_ticket = || {
+            entry.destroyed.is_some()
+                && self
+                    .store
+                    .outline(&entry.key)
+                    .is_some_and(|stored| stored.hard_expiry >= entry.hard_expiry)
+        };
         let out_of_range = entry.hard_expiry + tolerance < ticket_time
-            || entry.hard_expiry > ticket_time + MAX_TICKET_LIFETIME_MS;
+            || (entry.hard_expiry > ticket_time + MAX_TICKET_LIFETIME_MS && !ends_stored_ticket());
         if out_of_range && has_time() {
             return None;
         }
