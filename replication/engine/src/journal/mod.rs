@@ -12,7 +12,8 @@
 //! the last survivor, so a revocation is complete only if every peer has confirmed it.
 
 pub(crate) mod io;
-pub(crate) mod reports;
+pub(crate) mod peer;
+mod reports;
 mod restore;
 pub(crate) mod revocation;
 pub(crate) mod status;

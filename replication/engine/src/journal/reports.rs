@@ -5,6 +5,7 @@ use castor_proto::ids::Member;
 use castor_proto::journal::{JournalHealth, JournalReport, RestoreStage};
 use castor_proto::message::PeerMessage;
 
+use super::peer::ReportSummary;
 use crate::Engine;
 use crate::config::{MS, Micros};
 use crate::membership::peers::Peer;
@@ -12,37 +13,6 @@ use crate::membership::peers::Peer;
 /// How often an unchanged report is repeated, while both nodes are active and otherwise.
 const ACTIVE_INTERVAL: Micros = 5_000 * MS;
 const STARTING_INTERVAL: Micros = 200 * MS;
-
-/// What this node knows about a peer's journal.
-#[derive(Debug, Default)]
-pub(crate) struct PeerJournal {
-    /// `None` until gossip or a report has arrived.
-    pub(crate) exists: Option<bool>,
-    pub(super) report: Option<JournalReport>,
-    pub(super) received_at: Micros,
-    /// The highest [`JournalReport::confirmed`] so far.
-    pub(super) confirmed: Option<u64>,
-    sent: Option<ReportSummary>,
-    sent_at: Micros,
-}
-
-impl PeerJournal {
-    pub(super) fn stage(&self) -> Option<RestoreStage> {
-        self.report.as_ref().map(|report| report.stage)
-    }
-
-    pub(super) fn health(&self) -> Option<JournalHealth> {
-        self.report.as_ref().map(|report| report.health)
-    }
-}
-
-/// The parts of a report whose change is sent at once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ReportSummary {
-    stage: RestoreStage,
-    health: JournalHealth,
-    is_confirming: bool,
-}
 
 impl Engine {
     pub(crate) fn on_journal_report(&mut self, from: &Member, report: JournalReport) {

@@ -99,6 +99,7 @@ impl Engine {
 
     fn finish_loading(&mut self) {
         self.set_restore_stage(RestoreStage::Loaded);
+        self.journal.restore.has_loaded = true;
         self.journal.restore.status = Some(RestoreStatus::Restored {
             tickets: self.journal.restore.tickets,
             is_complete: self.journal.writer.inherited.contents.is_some(),

@@ -37,6 +37,7 @@ pub(super) struct Restore {
     merged: BTreeSet<Member>,
     /// Whether the ticket time comes from the journals, rather than from a serving peer.
     has_estimated_time: bool,
+    has_loaded: bool,
     tickets: u64,
     reported: Option<RestoreStatus>,
 }
@@ -53,6 +54,7 @@ impl Restore {
             loading: None,
             merged: BTreeSet::new(),
             has_estimated_time: false,
+            has_loaded: false,
             tickets: 0,
             reported: None,
         }
@@ -122,10 +124,7 @@ impl Engine {
     }
 
     pub(crate) fn has_restored(&self) -> bool {
-        matches!(
-            self.journal.restore.status,
-            Some(RestoreStatus::Restored { .. })
-        )
+        self.journal.restore.has_loaded
     }
 
     /// Returns whether a node that starts a cluster must first compare its store with this peer's.

@@ -1,0 +1,36 @@
+//! The state of the exchange of journal reports with one peer.
+
+use castor_proto::journal::{JournalHealth, JournalReport, RestoreStage};
+
+use crate::config::Micros;
+
+/// What this node knows about a peer's journal.
+#[derive(Debug, Default)]
+pub(crate) struct PeerJournal {
+    /// `None` until gossip or a report has arrived.
+    pub(crate) exists: Option<bool>,
+    pub(super) report: Option<JournalReport>,
+    pub(super) received_at: Micros,
+    /// The highest [`JournalReport::confirmed`] so far.
+    pub(super) confirmed: Option<u64>,
+    pub(super) sent: Option<ReportSummary>,
+    pub(super) sent_at: Micros,
+}
+
+impl PeerJournal {
+    pub(super) fn stage(&self) -> Option<RestoreStage> {
+        self.report.as_ref().map(|report| report.stage)
+    }
+
+    pub(super) fn health(&self) -> Option<JournalHealth> {
+        self.report.as_ref().map(|report| report.health)
+    }
+}
+
+/// The parts of a report whose change is sent at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ReportSummary {
+    pub(super) stage: RestoreStage,
+    pub(super) health: JournalHealth,
+    pub(super) is_confirming: bool,
+}
