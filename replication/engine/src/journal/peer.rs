@@ -1,6 +1,7 @@
 //! The state of the exchange of journal reports with one peer.
 
 use castor_proto::journal::{JournalHealth, JournalReport, RestoreStage};
+use castor_proto::time::TicketTime;
 
 use crate::config::Micros;
 
@@ -20,6 +21,10 @@ pub(crate) struct PeerJournal {
 impl PeerJournal {
     pub(super) fn stage(&self) -> Option<RestoreStage> {
         self.report.as_ref().map(|report| report.stage)
+    }
+
+    pub(super) fn ticket_time(&self) -> Option<TicketTime> {
+        self.report.as_ref()?.offer.as_ref()?.ticket_time
     }
 
     pub(super) fn health(&self) -> Option<JournalHealth> {

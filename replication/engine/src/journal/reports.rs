@@ -20,12 +20,19 @@ impl Engine {
             return;
         };
         let journal = &mut peer.journal;
+        let had_time = journal.ticket_time().is_some();
         journal.exists = Some(true);
         journal.confirmed = journal.confirmed.max(report.confirmed);
         let is_newer = |known: &JournalReport| known.sequence < report.sequence;
         if journal.report.as_ref().is_none_or(is_newer) {
             journal.report = Some(report);
             journal.received_at = self.now.mono;
+        }
+        // The peer's ticket time has jumped. With the old offset, its host's clock would be misread.
+        if let Some(time) = journal.ticket_time().filter(|_| !had_time) {
+            self.clock
+                .record_offset(&from.node, time, false, peer.srtt, self.now);
+            self.check_clocks();
         }
         self.finish_journal_waits();
         self.recheck_bootstrap();

@@ -66,7 +66,7 @@ impl Engine {
     }
 
     pub(super) fn reported_time(&self, peer: &Peer) -> Option<TicketTime> {
-        Some(offer_of(peer)?.ticket_time? + self.report_age_ms(peer))
+        Some(peer.journal.ticket_time()? + self.report_age_ms(peer))
     }
 }
 
