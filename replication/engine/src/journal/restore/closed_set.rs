@@ -25,13 +25,18 @@ pub(super) struct RequiredJournals {
     pub(super) lost: BTreeSet<NodeName>,
 }
 
-/// Follows the rosters from `start`.
+/// Follows the rosters from `start` and from all newer journals. Those may show that the writer of
+/// `start` was only cut off, and not the last survivor.
 pub(super) fn find_required(
     start: &JournalContents,
     journals: &PresentJournals<'_>,
 ) -> RequiredJournals {
     let mut required = RequiredJournals::default();
-    let mut queue: Vec<&Member> = start.roster.iter().collect();
+    let newer = journals
+        .values()
+        .filter_map(|journal| journal.header.contents.as_ref())
+        .filter(|contents| contents.written_at > start.written_at);
+    let mut queue: Vec<&Member> = newer.chain([start]).flat_map(|root| &root.roster).collect();
     while let Some(named) = queue.pop() {
         let Some(PresentJournal { process, header }) = journals.get(&named.node).copied() else {
             required.absent.insert(named.node.clone());
