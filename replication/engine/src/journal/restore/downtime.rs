@@ -12,6 +12,8 @@ use crate::store::apply::MAX_TICKET_LIFETIME_MS;
 pub(super) struct HostReading {
     pub(super) time: WallMs,
     pub(super) uptime_ms: u64,
+    /// The last write to this host's own journal.
+    pub(super) written_wall: Option<WallMs>,
 }
 
 /// Returns the current ticket time by the median of the plausible clocks.
@@ -28,7 +30,13 @@ pub(super) fn estimate_ticket_time(
     let is_ahead = |host: &HostReading| downtime(host) > MAX_TICKET_LIFETIME_MS as i64;
     // A process may be older than the last write, but the writer's successor is not.
     let min_downtime = hosts.iter().map(|host| host.uptime_ms).min().unwrap_or(0) as i64;
-    let is_behind = |host: &HostReading| downtime(host) + (tolerance_ms as i64) < min_downtime;
+    let is_behind = |host: &HostReading| {
+        let started_before = |write: WallMs| {
+            host.time + tolerance_ms < write.min(newest.written_wall) + host.uptime_ms
+        };
+        downtime(host) + (tolerance_ms as i64) < min_downtime
+            || host.written_wall.is_some_and(started_before)
+    };
     let plausible = hosts
         .iter()
         .filter(|host| !is_ahead(host) && !is_behind(host));

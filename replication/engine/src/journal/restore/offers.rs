@@ -51,8 +51,10 @@ impl Engine {
     }
 
     pub(super) fn read_host(&self) -> HostReading {
+        let contents = self.journal.restore.header.contents.as_ref();
         HostReading {
             time: self.now.wall,
+            written_wall: contents.map(|own| own.written_wall),
             uptime_ms: self
                 .now
                 .mono

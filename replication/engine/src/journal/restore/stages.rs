@@ -102,6 +102,7 @@ impl Engine {
         let hosts = self.offers().map(|(peer, offer)| HostReading {
             time: offer.host_time + self.report_age_ms(peer),
             uptime_ms: offer.uptime_ms + self.report_age_ms(peer),
+            written_wall: offer.header.contents.as_ref().map(|own| own.written_wall),
         });
         let hosts: Vec<HostReading> = hosts.chain([self.read_host()]).collect();
         let chosen = self
