@@ -667,6 +667,9 @@ impl Engine {
         self.emit(EngineEvent::Bootstrapped(status));
         if !self.is_draining() {
             self.set_phase(Phase::Ready);
+        } else if self.config.has_journal {
+            // Starting peers wait until a node with an active journal serves.
+            self.set_phase(Phase::Draining);
         }
         self.update_reachability();
         // Fetch anything that the streams skipped before it was known that any node had tickets.

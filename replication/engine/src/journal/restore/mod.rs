@@ -83,6 +83,10 @@ impl Engine {
         if stage < RestoreStage::LoadingSessions && self.has_peer_in(RestoreStage::Active..) {
             return false;
         }
+        // A node that is about to exit must not give up on the sessions.
+        if self.is_draining() {
+            self.postpone_restore();
+        }
         self.update_restore_policy();
         match self.journal.restore.stage {
             RestoreStage::Waiting => self.await_members(),
@@ -103,7 +107,9 @@ impl Engine {
             || self.has_peer_in(RestoreStage::Active..);
         match self.journal.restore.stage {
             RestoreStage::Loaded => !is_peer_restoring,
-            RestoreStage::Skipped => !is_peer_restoring && !has_restored_peer,
+            RestoreStage::Skipped => {
+                !is_peer_restoring && !has_restored_peer && !self.is_draining()
+            }
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! What this node offers to a restore, and what its peers have offered.
 
 use castor_proto::ids::NodeName;
-use castor_proto::journal::{RestoreOffer, RestoreStage};
+use castor_proto::journal::{RestoreOffer, RestorePolicy, RestoreStage};
 use castor_proto::time::TicketTime;
 
 use super::closed_set::{PresentJournal, PresentJournals};
@@ -45,7 +45,14 @@ impl Engine {
 
     pub(super) fn has_peer_in(&self, stages: impl std::ops::RangeBounds<RestoreStage>) -> bool {
         let reachable = self.peers.iter().filter(|peer| peer.is_reachable());
+        // Such a peer has nothing to restore, and may be stuck in a bootstrap.
+        let is_left_behind = |peer: &Peer| {
+            self.journal.restore.policy > RestorePolicy::Wait
+                && peer.journal.stage() == Some(RestoreStage::Waiting)
+                && offer_of(peer).is_some_and(|offer| offer.header.contents.is_none())
+        };
         reachable
+            .filter(|peer| !is_left_behind(peer))
             .filter_map(|peer| peer.journal.stage())
             .any(|stage| stages.contains(&stage))
     }
