@@ -4,12 +4,16 @@
 use std::task::Poll;
 
 use castor_proto::ids::Member;
+use castor_proto::journal::{JournalHealth, RestoreStage};
 use castor_proto::ticket::TicketKey;
 
-use crate::config::Micros;
+use crate::config::{MS, Micros};
 use crate::membership::peers::Peer;
 use crate::timers::Timer;
 use crate::{Destroyed, Engine, Reply};
+
+/// How long an exit waits for the rosters to drop the processes that have stopped.
+const ROSTER_WAIT: Micros = 5_000 * MS;
 
 /// What makes a revocation durable: one local write, and a confirmation from each peer.
 pub(crate) struct DurabilityCondition {
@@ -29,6 +33,7 @@ struct WaitingRevocation {
 struct WaitingSync {
     command_id: u64,
     write: u64,
+    roster_deadline: Micros,
 }
 
 #[derive(Default)]
@@ -88,7 +93,11 @@ impl Engine {
         match self.start_sync(None) {
             Some(write) => {
                 let syncs = &mut self.journal.waits.syncs;
-                syncs.push(WaitingSync { command_id, write });
+                syncs.push(WaitingSync {
+                    command_id,
+                    write,
+                    roster_deadline: self.now.mono + ROSTER_WAIT,
+                });
             }
             None => self.reply(command_id, Reply::Journal { succeeded: false }),
         }
@@ -115,12 +124,26 @@ impl Engine {
             let writer = &self.journal.writer;
             let succeeded =
                 writer.finished_writes >= sync.write && writer.complete_contents().is_some();
-            if succeeded || is_faulty {
+            let may_exit = self.are_rosters_settled() || self.now.mono >= sync.roster_deadline;
+            if (succeeded && may_exit) || is_faulty {
                 self.reply(sync.command_id, Reply::Journal { succeeded });
             } else {
                 self.journal.waits.syncs.push(sync);
             }
         }
+    }
+
+    /// Returns whether neither this journal nor a peer's depends on a process that has stopped. That
+    /// node may have restarted and discarded its journal.
+    fn are_rosters_settled(&self) -> bool {
+        let is_settled = |peer: &Peer| {
+            self.reaches(peer)
+                && (peer.journal.stage() != Some(RestoreStage::Active)
+                    || peer.journal.health() != Some(JournalHealth::CatchingUp))
+        };
+        let contents = self.journal.writer.complete_contents();
+        let mut roster = contents.iter().flat_map(|contents| &contents.roster);
+        roster.all(|member| self.peers.by_member(member).is_some_and(is_settled))
     }
 
     /// Returns the number of the write that will have the current store, unless none is expected.
