@@ -13,6 +13,8 @@ impl Engine {
     pub(in crate::journal) fn on_journal_opened(&mut self, found: FoundJournal) {
         if found == FoundJournal::DiscardOrder {
             self.raise_restore_policy(RestorePolicy::Discard);
+            self.journal.restore.status = Some(RestoreStatus::Skipped(SkipReason::Discarded));
+            self.report_restore();
         }
         self.journal.writer.on_opened(match found {
             FoundJournal::Header(header) => header,

@@ -119,6 +119,9 @@ impl Engine {
     pub(crate) fn follow_restore(&mut self) {
         if self.has_peer_in(RestoreStage::LoadingRevocations..RestoreStage::Active) {
             self.advance_restore();
+        } else if self.journal.restore.stage == RestoreStage::Waiting {
+            self.show_absent_members();
+            self.report_restore();
         }
     }
 

@@ -47,8 +47,7 @@ impl Engine {
         let policy = self.journal.restore.policy;
         let absent = self.absent_members();
         if policy == RestorePolicy::Wait && !absent.is_empty() {
-            self.journal.restore.status = Some(RestoreStatus::WaitingForJournals(absent));
-            return;
+            return self.show_absent_members();
         }
         if let Err(problem) = self.resume_ticket_time() {
             // Starting would replace the journal, and a clock that far ahead breaks most logins.
@@ -73,6 +72,18 @@ impl Engine {
             self.set_restore_stage(RestoreStage::Skipped);
         } else {
             self.skip_restore(SkipReason::MissingJournals(absent));
+        }
+    }
+
+    /// Shows whose journals this node waits for, unless the cluster is new.
+    pub(super) fn show_absent_members(&mut self) {
+        let has_served = self
+            .present_journals()
+            .values()
+            .any(|journal| journal.header.serving_since > TicketTime::ZERO);
+        let absent = self.absent_members();
+        if has_served && !absent.is_empty() {
+            self.journal.restore.status = Some(RestoreStatus::WaitingForJournals(absent));
         }
     }
 
