@@ -15,7 +15,7 @@ use crate::progress::{ProgressDisplay, print_result, print_status};
 use crate::report::{SimSummary, format_violation};
 use crate::run::{self, SeedOutcome};
 use crate::world::SimTrace;
-use crate::{clock, seeds, year};
+use crate::{clock, outages, seeds, year};
 
 const MAX_JOBS: usize = 64;
 
@@ -24,7 +24,8 @@ const MAX_VIOLATIONS: usize = 8;
 
 const EXAMPLES: &str = "Examples:
   castor-sim                        the known seeds, then others for four minutes
-  castor-sim --seeds 1000           the known seeds, then seeds 0 to 999
+  castor-sim --seeds 1000           the known seeds, then seeds 0 to 999 and as many with journals
+  castor-sim --journal --seeds 100  100 seeds with journals and crashes of all nodes
   castor-sim --thirty --seeds 100   100 seeds of thirty nodes
   castor-sim --seed 4711 --trace    one seed again, with its story in milliseconds
   castor-sim mutants                which seed finds which planted defect
@@ -39,12 +40,15 @@ Exit codes: 0 nothing was broken, 1 something was, 2 wrong usage or files.";
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Runs the known seeds, then this many others, however long it takes
+    /// Runs the known seeds, then this many without journals and this many with them, however long it takes
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     seeds: Option<u64>,
     /// Runs clusters of thirty nodes, whose seeds begin at 30000000000, and leaves out the known seeds
     #[arg(long, conflicts_with = "seed")]
     thirty: bool,
+    /// Runs only clusters with journals, whose seeds begin at 20000000000, and leaves out the known seeds
+    #[arg(long, conflicts_with_all = ["seed", "thirty"])]
+    journal: bool,
     /// Runs one seed
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -158,11 +162,14 @@ fn run_seed(cli: &Cli, seed: u64, trace: SimTrace) -> SeedOutcome {
 }
 
 fn run_many(cli: &Cli, jobs: usize) -> ExitCode {
-    let (known, first) = if cli.thirty {
-        (Vec::new(), FIRST_THIRTY_NODE_SEED)
+    let (known, first_seeds) = if cli.thirty {
+        (Vec::new(), vec![FIRST_THIRTY_NODE_SEED])
+    } else if cli.journal {
+        (Vec::new(), vec![outages::SEEDS.start])
     } else {
-        (seeds::known(), 0)
+        (seeds::known(), vec![0, outages::SEEDS.start])
     };
+    let profiles = first_seeds.len() as u64;
     let minutes = cli.minutes.or(cli.seeds.is_none().then_some(4.0));
     let stop = AtomicBool::new(false);
     let limits = BatchLimits {
@@ -170,15 +177,16 @@ fn run_many(cli: &Cli, jobs: usize) -> ExitCode {
         deadline: deadline(minutes),
         stop: &stop,
     };
-    let max_seeds = cli.seeds.unwrap_or(u64::MAX);
+    let max_seeds = cli.seeds.unwrap_or(u64::MAX).saturating_mul(profiles);
     let mut summary = SimSummary::default();
     let total = known.len() as u64;
-    let mut progress = ProgressDisplay::new(cli.seeds.map(|seeds| seeds.saturating_add(total)));
+    let mut progress = ProgressDisplay::new(cli.seeds.map(|_| max_seeds.saturating_add(total)));
     parallel::run(
         &limits,
         |index| match index.checked_sub(total) {
             None => known.get(usize::try_from(index).ok()?).copied(),
-            Some(seed) => (seed < max_seeds).then_some(first + seed),
+            Some(index) => (index < max_seeds)
+                .then_some(first_seeds[(index % profiles) as usize] + index / profiles),
         },
         |seed| parallel::catch_panic(seed, |seed| run::run(seed, SimTrace::default())),
         |outcome| {

@@ -4,7 +4,7 @@
 //! [`world`] simulates time, network and processes; the engine's tests use it too. A [`plan`] holds
 //! everything that a seed determines. [`nemesis`] injects faults, [`workload`] sends client
 //! requests, [`ledger`] records what was acknowledged, and [`invariants`] check it. [`mod@run`]
-//! puts them together.
+//! puts them together. [`outages`] is a separate profile for the session journal.
 
 /// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
 extern crate castor_mutants as castor_engine;
@@ -15,6 +15,7 @@ pub mod invariants;
 pub mod ledger;
 mod mutants;
 pub mod nemesis;
+pub mod outages;
 pub mod parallel;
 pub mod plan;
 mod progress;

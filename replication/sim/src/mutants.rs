@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use castor_mutants::Mutant;
 
 use crate::invariants::NAMES;
+use crate::outages;
 use crate::parallel::{self, BatchLimits};
-use crate::plan::{PERIOD, SimPlan, contention_seed};
+use crate::plan::{PERIOD, contention_seed};
 use crate::progress::{ProgressDisplay, print_result, print_status};
 use crate::run::{self, SeedOutcome, StopOn};
 use crate::world::SimTrace;
@@ -29,13 +30,28 @@ struct MutantCase {
     seed: Option<u64>,
 }
 
+impl MutantCase {
+    /// Returns the first seed of the profile that can find the defect.
+    fn first_seed(self) -> u64 {
+        let needs_journal = outages::INVARIANTS.contains(&self.invariant);
+        if needs_journal {
+            outages::SEEDS.start
+        } else {
+            0
+        }
+    }
+}
+
 pub(crate) fn by_name(name: &str) -> Option<Mutant> {
     let mut all = Mutant::ALL.iter().copied();
     all.find(|mutant| mutant.name == name)
 }
 
 fn find_invariant(name: &str) -> Option<&'static str> {
-    NAMES.iter().copied().find(|known| *known == name)
+    NAMES
+        .into_iter()
+        .chain(outages::INVARIANTS)
+        .find(|known| *known == name)
 }
 
 /// Parses the mutant's name, the invariant, and an optional seed.
@@ -60,7 +76,7 @@ pub(crate) fn run_mutant(mutant: Mutant, seed: u64, trace: SimTrace) -> SeedOutc
 }
 
 fn run_with(mutant: Option<Mutant>, seed: u64, trace: SimTrace, stop_on: StopOn) -> SeedOutcome {
-    let run = || run::run_plan(&SimPlan::from_seed(seed), trace, stop_on);
+    let run = || run::run_seed(seed, trace, stop_on);
     match mutant {
         Some(mutant) => mutant.plant(run),
         None => run(),
@@ -178,6 +194,7 @@ fn search_seeds(case: MutantCase, jobs: usize, budget: u64) -> Option<SeedOutcom
         // Half of the seeds are of the kind that found it last, and a quarter of a kind in which votes compete.
         |index| {
             (index < budget).then(|| match index % 4 {
+                _ if case.first_seed() > 0 => case.first_seed() + index,
                 1 => index / 4,
                 3 => contention_seed(index / 4),
                 _ => case.seed.unwrap_or(0) % PERIOD + index / 2 * PERIOD,
@@ -218,7 +235,7 @@ pub(crate) fn print_table(jobs: usize, seeds: u64, only: Option<&str>) -> Option
         let mut broken: BTreeMap<&str, u64> = BTreeMap::new();
         parallel::run(
             &limits,
-            |index| (index < seeds).then_some(index),
+            |index| (index < seeds).then_some(case.first_seed() + index),
             |seed| run_guarded(case.mutant, seed, StopOn::Never),
             |outcome| {
                 for violation in &outcome.all_violations {

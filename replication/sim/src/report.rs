@@ -56,7 +56,7 @@ impl SimSummary {
         self.comparisons += outcome.comparisons;
         self.round_repairs += outcome.round_repairs;
         for (fault, count) in &outcome.faults {
-            *self.faults.entry(fault.name()).or_default() += count;
+            *self.faults.entry(fault).or_default() += count;
         }
         if outcome.violation.is_some() {
             self.violations.push(outcome);

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use castor_engine::EngineEvent;
 
 use crate::invariants::{self, Invariant, InvariantResult};
-use crate::nemesis::{Nemesis, SimFault};
+use crate::nemesis::Nemesis;
+use crate::outages;
 use crate::plan::{FaultScenario, SimPlan};
 use crate::workload::Workload;
 use crate::world::{MS, START_TIME, SimTrace, World};
@@ -33,7 +34,7 @@ pub struct SeedOutcome {
     /// Number of requests that succeeded.
     pub successes: u64,
     /// Number of faults by kind.
-    pub faults: BTreeMap<SimFault, u64>,
+    pub faults: BTreeMap<&'static str, u64>,
     /// Time from the end of all faults until all nodes agreed, microseconds.
     pub healed_after: u64,
     /// Comparisons that nodes began.
@@ -84,7 +85,15 @@ struct Simulation {
 
 /// Runs a seed.
 pub fn run(seed: u64, trace: SimTrace) -> SeedOutcome {
-    run_plan(&SimPlan::from_seed(seed), trace, StopOn::Any)
+    run_seed(seed, trace, StopOn::Any)
+}
+
+/// Runs a seed in the profile that it belongs to.
+pub(crate) fn run_seed(seed: u64, trace: SimTrace, stop_on: StopOn) -> SeedOutcome {
+    if outages::SEEDS.contains(&seed) {
+        return outages::run(seed, trace, stop_on);
+    }
+    run_plan(&SimPlan::from_seed(seed), trace, stop_on)
 }
 
 /// Runs a plan.
@@ -104,7 +113,8 @@ pub fn run_plan(plan: &SimPlan, trace: SimTrace, stop_on: StopOn) -> SeedOutcome
     outcome.time = sim.world.now - START_TIME;
     outcome.operations = sim.workload.ledger.operations;
     outcome.successes = sim.workload.ledger.successes;
-    outcome.faults = std::mem::take(&mut sim.nemesis.injected);
+    let injected = sim.nemesis.injected.iter();
+    outcome.faults = injected.map(|(fault, n)| (fault.name(), *n)).collect();
     for stats in &sim.world.stats {
         outcome.comparisons += stats.comparisons.load(Relaxed);
         outcome.round_repairs += stats.round_repairs.load(Relaxed);

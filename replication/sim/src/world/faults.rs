@@ -23,26 +23,88 @@ impl World {
     /// Starts a node with a given incarnation. Reusing one simulates a rollback, as when a machine
     /// is restored from a snapshot.
     pub fn start_as(&mut self, i: usize, incarnation: Incarnation) {
-        self.start_with(i, incarnation, Arc::new(TicketStore::new(DIGEST_KEY)));
+        self.start_with(
+            i,
+            incarnation,
+            Arc::new(TicketStore::new(DIGEST_KEY)),
+            false,
+        );
     }
 
     /// Starts the engine again in its process, as the driver does. It keeps its tickets and has no vote.
-    pub(super) fn restart_engine(&mut self, i: usize) {
+    pub fn restart_engine(&mut self, i: usize) {
         let store = Arc::clone(&self.node(i).store);
-        self.crash(i);
-        self.start_with_store(i, store);
+        // Only a journal depends on this. Without one, the node faces rule 40 again.
+        let has_served = self.node(i).has_served && self.node(i).has_journal;
+        self.stop_engine(i);
+        let incarnation = Incarnation(self.random.fill());
+        self.start_with(i, incarnation, store, has_served);
     }
 
     /// Starts a process that has its tickets in this store.
     pub fn start_with_store(&mut self, i: usize, store: Arc<TicketStore>) {
         let incarnation = Incarnation(self.random.fill());
-        self.start_with(i, incarnation, store);
+        self.start_with(i, incarnation, store, false);
     }
 
-    fn start_with(&mut self, i: usize, incarnation: Incarnation, store: Arc<TicketStore>) {
-        self.trace.log(self.now, || format!("start {i}"));
+    fn start_with(
+        &mut self,
+        i: usize,
+        incarnation: Incarnation,
+        store: Arc<TicketStore>,
+        has_served: bool,
+    ) {
+        self.trace.log(self.now, || {
+            format!(
+                "start {i} as {incarnation:?}, clock {:+} ms",
+                self.skew_ms[i]
+            )
+        });
         assert!(self.nodes[i].is_none(), "node {i} is already running");
         self.last_process += 1;
+        self.disks[i].delete_if_disabled();
+        let mut config = self.configure(i, incarnation);
+        config.may_start_alone |= has_served;
+        let stats = Arc::new(Stats::default());
+        self.stats.push(Arc::clone(&stats));
+        let keys = TicketKeys {
+            key_id: 1,
+            check: [1; 32],
+            tag: [2; 32],
+        };
+        let engine = Engine::new(
+            config,
+            keys,
+            Arc::clone(&store),
+            Arc::clone(&stats),
+            &self.random.fill(),
+            self.nodes.len() - 1,
+            self.clock(i),
+        );
+        let mut node = SimNode::new(engine, store, stats, self.last_process);
+        node.started_at = self.now;
+        node.has_served = has_served;
+        node.wire = self.wire[i];
+        self.process_ids.insert(node.member.clone(), node.process);
+        self.nodes[i] = Some(node);
+        self.frozen.remove(&i);
+        self.input(i, Input::Tick);
+        self.fetch_vote_reports_later(i, self.last_process);
+        if self.voter_disks[i].is_some() {
+            self.schedule_voters(i, 0, super::voters::VoterRoundEvent::Poll);
+        }
+        if self.silent_seeds_refuse {
+            self.report_seeds(i);
+        }
+        for other in 0..self.nodes.len() {
+            self.relink(i, other);
+            self.relink(other, i);
+        }
+        self.schedule_gossip(50 * MS);
+        self.disturb_node(i, self.now);
+    }
+
+    fn configure(&self, i: usize, incarnation: Incarnation) -> Config {
         let member = Member {
             node: Self::name(i),
             incarnation,
@@ -64,47 +126,17 @@ impl World {
             config.expected_nodes = self.nodes.len();
         }
         config.refresh_grace_ms = self.refresh_grace_ms;
-        let stats = Arc::new(Stats::default());
-        self.stats.push(Arc::clone(&stats));
-        let keys = TicketKeys {
-            key_id: 1,
-            check: [1; 32],
-            tag: [2; 32],
-        };
-        let engine = Engine::new(
-            config,
-            keys,
-            Arc::clone(&store),
-            Arc::clone(&stats),
-            &self.random.fill(),
-            self.nodes.len() - 1,
-            self.clock(i),
-        );
-        let mut node = SimNode::new(engine, store, stats, self.last_process);
-        node.started_at = self.now;
-
-        node.wire = self.wire[i];
-        self.process_ids.insert(node.member.clone(), node.process);
-        self.nodes[i] = Some(node);
-        self.frozen.remove(&i);
-        self.input(i, Input::Tick);
-        self.fetch_vote_reports_later(i, self.last_process);
-        if self.voter_disks[i].is_some() {
-            self.schedule_voters(i, 0, super::voters::VoterRoundEvent::Poll);
-        }
-        if self.silent_seeds_refuse {
-            self.report_seeds(i);
-        }
-        for other in 0..self.nodes.len() {
-            self.relink(i, other);
-            self.relink(other, i);
-        }
-        self.schedule_gossip(50 * MS);
-        self.disturb_node(i, self.now);
+        config.has_journal = self.disks[i].keeps_journal;
+        config
     }
 
     /// Kills a process, which loses its state. Messages that it has sent still arrive.
     pub fn crash(&mut self, i: usize) {
+        self.stop_engine(i);
+        self.stop_disk_worker(i);
+    }
+
+    fn stop_engine(&mut self, i: usize) {
         self.trace.log(self.now, || format!("crash {i}"));
         if self.nodes[i].take().is_some() {
             for other in 0..self.nodes.len() {

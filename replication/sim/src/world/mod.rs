@@ -5,6 +5,7 @@
 //! clocks are wrong. Every message is really encoded. The same seed gives the same run.
 
 mod commands;
+mod disk;
 mod faults;
 mod network;
 mod node;
@@ -29,6 +30,7 @@ use castor_proto::voters::VoterRecord;
 use crate::random::SimRng;
 
 pub use commands::is_valid;
+pub use disk::{DiskState, SimDisk};
 pub use network::{LOSSY_NETWORK, NetworkProfile, RELIABLE_NETWORK};
 pub use node::SimNode;
 pub use trace::SimTrace;
@@ -76,6 +78,8 @@ enum SimEvent {
     Notices { node: usize },
     /// A node asks for the vote reports that it wants.
     VoteReports { node: usize, process: ProcessId },
+    /// A disk performs a step of a request by this process.
+    Disk { node: usize, process: ProcessId },
     /// A step of voter reconfiguration.
     Voters {
         node: usize,
@@ -185,6 +189,8 @@ pub struct World {
     pub voters: Vec<Vec<NodeName>>,
     /// Each node's stored record. A node without one votes with the list that it had at its start, as release 0.2 does.
     pub voter_disks: Vec<Option<VoterRecord>>,
+    /// The disk for each node's journal.
+    pub disks: Vec<SimDisk>,
     /// The longest round of voter reconfiguration, microseconds.
     pub max_voter_round: u64,
     /// The length of a TOTP time step, milliseconds.
@@ -269,6 +275,7 @@ impl World {
             zones: vec![None; size],
             voters: vec![(0..size.min(MAX_VIEW_SIZE)).map(Self::name).collect(); size],
             voter_disks: vec![None; size],
+            disks: vec![SimDisk::default(); size],
             max_voter_round: 10 * MS,
             step_ms: 30_000,
             expects_all: false,
@@ -388,6 +395,7 @@ impl World {
         };
         node.handle(clock, input);
         let outbox = std::mem::take(&mut node.outbox);
+        let io = std::mem::take(&mut node.io);
         for (id, reply) in node.replies.drain(..) {
             self.trace
                 .log(self.now, || format!("node {i} answers {id}: {reply:?}"));
@@ -401,6 +409,7 @@ impl World {
             let event = &node.events[node.processed_events];
             overruled |= matches!(event, EngineEvent::ClockOverruled);
             needs_gossip |= matches!(event, EngineEvent::Upgrade(_));
+            node.has_served |= matches!(event, EngineEvent::Bootstrapped(_));
             if let EngineEvent::Notice(notice) = event {
                 node.notice = Some(*notice);
             }
@@ -420,6 +429,9 @@ impl World {
             self.spread_notice();
         }
         self.wake_at(i, process, wake);
+        for request in io {
+            self.submit_io(i, process, request);
+        }
         for (to, message) in outbox {
             if let (true, PeerMessage::Subscribe { nonce, .. }) = (self.recording, &message) {
                 self.subscriptions.push(*nonce);
@@ -480,6 +492,7 @@ impl World {
             | SimEvent::Gossip { node, .. }
             | SimEvent::Notices { node }
             | SimEvent::Voters { node, .. }
+            | SimEvent::Disk { node, .. }
             | SimEvent::VoteReports { node, .. }
             | SimEvent::Clocks { node } => *node,
         };
@@ -517,6 +530,7 @@ impl World {
                 self.gossip(node, alone)
             }
             SimEvent::Clocks { node } => self.gossip_clocks(node),
+            SimEvent::Disk { node, process } => self.step_disk(node, process),
             SimEvent::Voters {
                 node,
                 process,

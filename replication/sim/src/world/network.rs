@@ -98,6 +98,10 @@ impl World {
         let Some(index) = self.nodes.iter().position(is_recipient) else {
             return;
         };
+        assert!(
+            self.node(index).has_journal || !matches!(message, PeerMessage::Journal(_)),
+            "a node without a journal may be unable to decode a journal report"
+        );
         let path_profile = self.degraded_paths.get(&(from, index));
         let vote_profile = self
             .vote_network
@@ -368,7 +372,7 @@ impl World {
                 zone: self.zones[i].clone(),
                 wire: Some(node.wire.number()),
                 upgrade: node.store.upgrade(),
-                has_journal: false,
+                has_journal: node.has_journal,
             })
             .collect();
         self.deliver_members(index, members);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_engine::{
-    Engine, EngineEvent, GossipMember, HostClock, Input, NodeNotice, Now, Output, Reply, Stats,
-    TicketStore,
+    Engine, EngineEvent, GossipMember, HostClock, Input, JournalRequest, NodeNotice, Now, Output,
+    Reply, Stats, TicketStore,
 };
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::PeerMessage;
@@ -39,6 +39,11 @@ pub struct SimNode {
     pub(super) voter_round: Option<(u64, castor_engine::VoterReplies)>,
     /// The newest wire version that it speaks.
     pub wire: WireVersion,
+    /// Whether it keeps a journal.
+    pub has_journal: bool,
+    /// Whether this engine or an earlier one in the process has finished a bootstrap.
+    pub(super) has_served: bool,
+    pub(super) io: Vec<JournalRequest>,
     /// Its published clock state.
     pub(super) clock: Option<HostClock>,
     /// Its latest notice.
@@ -62,6 +67,9 @@ impl SimNode {
     ) -> Self {
         let member = engine.status().me;
         Self {
+            has_journal: engine.journal_status().is_some(),
+            has_served: false,
+            io: Vec::new(),
             engine,
             store,
             stats,
@@ -98,7 +106,7 @@ impl SimNode {
                 }
                 Output::Reply(id, reply) => self.replies.push((id, reply)),
                 Output::Event(event) => self.events.push(event),
-                Output::Journal(_) => {}
+                Output::Journal(request) => self.io.push(*request),
             }
         }
         let head = self.engine.stream_head();

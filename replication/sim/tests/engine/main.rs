@@ -18,6 +18,7 @@ mod codes;
 mod cold_start;
 mod drain;
 mod failures;
+mod journal;
 mod limits;
 mod logout;
 mod losses;

@@ -36,6 +36,15 @@ fn same_seed_gives_the_same_run() {
 }
 
 #[test]
+fn same_seed_gives_the_same_run_with_journals() {
+    for seed in castor_sim::outages::SEEDS.take(3) {
+        let [first, second] = [(); 2].map(|()| castor_sim::run::run(seed, SimTrace::hashed()));
+        assert_eq!(first.violation, None, "seed {seed}");
+        assert_eq!(first.hash.unwrap(), second.hash.unwrap(), "seed {seed}");
+    }
+}
+
+#[test]
 fn threads_do_not_change_a_run() {
     let sequential: Vec<_> = (10..14).map(|seed| run_short(seed).hash).collect();
     let threads: Vec<_> = (10..14)
