@@ -12,7 +12,7 @@
 //! the last survivor, so a revocation is complete only if every peer has confirmed it.
 
 pub(crate) mod io;
-pub(crate) mod peer;
+pub(crate) mod peer_state;
 mod reports;
 mod restore;
 pub(crate) mod revocation;

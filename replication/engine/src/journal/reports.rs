@@ -5,7 +5,7 @@ use castor_proto::ids::Member;
 use castor_proto::journal::{JournalHealth, JournalReport, RestoreStage};
 use castor_proto::message::PeerMessage;
 
-use super::peer::ReportSummary;
+use super::peer_state::ReportSummary;
 use crate::Engine;
 use crate::config::{MS, Micros};
 use crate::membership::peers::Peer;

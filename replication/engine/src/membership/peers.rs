@@ -15,7 +15,7 @@ use castor_proto::version::WireVersion;
 
 use crate::clock::wall_time::HostClock;
 use crate::config::{DelayBounds, MS, Micros};
-use crate::journal::peer::PeerJournal;
+use crate::journal::peer_state::PeerJournal;
 use crate::membership::violations::ViolationCounter;
 use crate::stream::log::{StreamCursor, StreamGap};
 
