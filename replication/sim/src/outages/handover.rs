@@ -19,12 +19,20 @@ impl OutageRun {
         self.recover()?;
         self.run_until(3 * SECOND, |_| false)?;
         self.join(survivor, &others)?;
-        self.outlive(survivor, &others)?;
+        // A frozen disk may lack the survivor, so the survivor need not outlive anybody.
+        let is_frozen = others
+            .iter()
+            .any(|node| self.world.disks[*node].state == DiskState::Frozen);
+        if is_frozen {
+            self.run_to_revocation()?;
+        } else {
+            self.outlive(survivor, &others)?;
+        }
         self.crash_all();
         self.run_up_to(SECOND)?;
         self.repair_disks();
         others.iter().for_each(|node| self.start(*node));
-        if self.random.once_in(2) {
+        if !is_frozen && self.random.once_in(2) {
             self.start(survivor);
         }
         self.run_until(2 * RESTORE_WAIT, |run| run.find_unready().is_none())?;
