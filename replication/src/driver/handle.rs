@@ -90,6 +90,7 @@ pub(super) struct PublishedState {
     pub(super) advice: OnceLock<String>,
     pub(super) reachability: ArcSwap<Reachability>,
     pub(super) reach_metrics: ReachabilityMetrics,
+    pub(super) has_journal: bool,
     pub(super) journal_metrics: JournalMetrics,
     pub(super) journal_jobs: Mutex<Option<mpsc::Receiver<JournalJob>>>,
 }

@@ -77,6 +77,7 @@ impl EngineInbox {
             readiness_blocked: watch::channel(false).0,
             advice: OnceLock::new(),
             reach_metrics,
+            has_journal: config.has_journal,
             journal_metrics: JournalMetrics::new(&parts.registry)?,
             journal_jobs: Some(journal_queue).into(),
         });

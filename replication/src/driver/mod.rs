@@ -37,6 +37,7 @@ mod handle;
 mod hello;
 mod inbox;
 mod journal;
+mod journal_commands;
 mod lane;
 mod last_heard;
 mod link;

@@ -33,9 +33,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Repeats an existing tombstone, because the request that wrote it may be partial or still
-    /// running. Returns the number of nodes that have not confirmed it.
+    /// With a journal, repeats an existing tombstone, because it may not be on disk yet. Returns the
+    /// number of nodes that have not confirmed it.
     pub(super) async fn confirm_tombstone(&self, key: TicketKey) -> Result<usize, TicketError> {
+        if !self.handle.has_journal() {
+            return Ok(0);
+        }
         let entry = self.handle.store().entry(&key);
         let Some((reason, entry)) = entry.and_then(|entry| Some((entry.destroyed?, entry))) else {
             return Ok(0);

@@ -57,6 +57,9 @@ impl Engine {
 
     /// Returns why this node may not start a cluster with the peers that it has reached.
     pub(crate) fn start_blocked(&self, waited: Micros) -> Option<StartBlocked> {
+        if self.is_restore_out_of_memory() {
+            return Some(StartBlocked::Memory);
+        }
         if self.config.may_start_alone {
             return None;
         }

@@ -54,7 +54,7 @@ pub enum RestoreStatus {
     Restored {
         /// The number of sessions and grants.
         tickets: u64,
-        /// False if a disk error or the memory limit ended the restore early.
+        /// False if a disk error ended the restore early.
         is_complete: bool,
     },
     /// The node does not restore its journal. A peer may still have the sessions.

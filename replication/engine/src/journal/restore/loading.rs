@@ -73,10 +73,19 @@ impl Engine {
             let tickets = self.journal.restore.tickets;
             self.journal.restore.status = Some(RestoreStatus::Loading { tickets, percent });
         }
-        if self.exceeds_own_memory() {
-            // A session that is only on disk could not be ended, so the rest must go.
-            self.journal.writer.invalidate();
-            self.on_journal_unreadable();
+        match section {
+            _ if !self.exceeds_own_memory() => {}
+            // Keep the journal for a start with more memory. The peers need not wait for that.
+            JournalSection::Sessions => {
+                self.journal.restore.is_out_of_memory = true;
+                self.journal.restore.status = None;
+                self.set_restore_stage(RestoreStage::Skipped);
+            }
+            // The peers must not take a part of the revocations for all of them.
+            JournalSection::Revocations => {
+                self.journal.writer.invalidate();
+                self.on_journal_unreadable();
+            }
         }
     }
 

@@ -38,6 +38,7 @@ pub(super) struct Restore {
     /// Whether the ticket time comes from the journals, rather than from a serving peer.
     has_estimated_time: bool,
     has_loaded: bool,
+    is_out_of_memory: bool,
     tickets: u64,
     reported: Option<RestoreStatus>,
 }
@@ -55,6 +56,7 @@ impl Restore {
             merged: BTreeSet::new(),
             has_estimated_time: false,
             has_loaded: false,
+            is_out_of_memory: false,
             tickets: 0,
             reported: None,
         }
@@ -132,6 +134,11 @@ impl Engine {
             .then_some(self.journal.restore.stage)
     }
 
+    /// Returns whether the journal has more sessions than fit. Starting a cluster would lose the rest.
+    pub(crate) fn is_restore_out_of_memory(&self) -> bool {
+        self.journal.restore.is_out_of_memory
+    }
+
     pub(crate) fn has_restored(&self) -> bool {
         self.journal.restore.has_loaded
     }
@@ -154,6 +161,7 @@ impl Engine {
         }
         let restore = &mut self.journal.restore;
         restore.policy = RestorePolicy::Wait;
+        restore.is_out_of_memory = false;
         if std::mem::take(&mut restore.has_estimated_time) {
             self.clock.withdraw();
         }

@@ -1,6 +1,7 @@
 //! The session journal (rules J1 to J9).
 
 mod counterexamples;
+mod memory;
 mod restore;
 
 use castor_engine::{RestoreStatus, TicketLiveness};
