@@ -40,7 +40,18 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
     let has_journal = before
         .journal
         .is_some_and(|journal| journal.state != JournalState::Off);
-    if has_journal && before.bootstrap.is_some_and(|bootstrap| !bootstrap.done) {
+    let starting = before
+        .bootstrap
+        .filter(|bootstrap| has_journal && !bootstrap.done);
+    if starting
+        .as_ref()
+        .is_some_and(|bootstrap| bootstrap.blocked.as_deref() == Some("memory"))
+    {
+        print_stderr(
+            "the sessions do not fit into this node's memory limit. Raise it, or stop all nodes and \
+             run `castor journal discard`",
+        );
+    } else if starting.is_some() {
         print_stderr("the restore no longer waits, so sessions may be lost");
         if let Some(restore) = client.status()?.restore() {
             print_stderr(&restore.detail);

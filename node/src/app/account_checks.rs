@@ -135,7 +135,7 @@ async fn watch_database(
 ) {
     let (problem, interval) = (problems.new_slot(), database.absent_after());
     let pause = interval / 5 * 4;
-    wait_for_first_check(&handle, pause).await;
+    let mut pauses = wait_for_first_check(&handle, pause).await;
     loop {
         check_once(
             AccountSource::Database(&database),
@@ -145,7 +145,7 @@ async fn watch_database(
             &problem,
         )
         .await;
-        sleep(pause).await;
+        sleep(pauses.advance()).await;
     }
 }
 
@@ -209,7 +209,7 @@ async fn poll_directory(
 ) {
     // The two scans also take time, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
-    wait_for_first_check(handle, pause).await;
+    let mut pauses = wait_for_first_check(handle, pause).await;
     // Accounts cannot be checked if the directory lets users read only their own entries.
     while directory.directory().can_search() {
         if directory.may_poll() {
@@ -223,20 +223,35 @@ async fn poll_directory(
             )
             .await;
         }
-        sleep(pause).await;
+        sleep(pauses.advance()).await;
     }
 }
 
-/// Skips the pause after a restore, because no node has checked the accounts during the outage.
-async fn wait_for_first_check(handle: &ReplicationHandle, pause: Duration) {
-    wait_until_started(handle).await;
-    let is_overdue = has_restored_journal(handle).await;
-    sleep(if is_overdue {
-        pause.min(RESTORE_SETTLE_TIME)
-    } else {
+/// The pauses between checks. They double until they reach the regular one.
+struct CheckPauses {
+    next: Duration,
+    regular: Duration,
+}
+
+impl CheckPauses {
+    fn advance(&mut self) -> Duration {
+        let pause = self.next.min(self.regular);
+        self.next = pause * 2;
         pause
-    })
-    .await;
+    }
+}
+
+/// Skips the pause after a restore, because no node has checked the accounts during the outage. The
+/// next pauses are short, since the source may still be down itself.
+async fn wait_for_first_check(handle: &ReplicationHandle, regular: Duration) -> CheckPauses {
+    wait_until_started(handle).await;
+    let (first, next) = if has_restored_journal(handle).await {
+        (RESTORE_SETTLE_TIME, MAX_RECHECK_DELAY)
+    } else {
+        (regular, regular)
+    };
+    sleep(first.min(regular)).await;
+    CheckPauses { next, regular }
 }
 
 /// Waits until the node has all sessions, and the stored definitions that their logout requests

@@ -37,6 +37,7 @@ def build_nginx_image(place: Path) -> Path:
 def prepare(place: Path) -> None:
     folder = place / "compose"
     shutil.copytree(PACKAGE, folder)
+    shutil.copy(folder / "config/castor.toml.example", folder / "config/castor.toml")
     shutil.copytree(place / "tls", folder / "tls")
     (folder / "nginx.conf").write_text((PACKAGE / "nginx.conf").read_text().replace("resolver 127.0.0.11", "resolver 10.89.77.1"))
     (folder / "token").write_text(run(place / "castor", "token", "new"))

@@ -68,7 +68,7 @@ mv "$started.tmp" "$started"
 left=120
 until "$program" status 2>/dev/null | grep -q "^{{ name }} is ready"; do
   # Hosts are installed one after the other. Waiting here would keep the others down until this node gives up its sessions.
-  if "$program" status --json 2>/dev/null | grep -q '"blocked": *"journal"'; then
+  if "$program" status --json 2>/dev/null | grep -qE '"blocked": *"journal"|"waiting_for_journals"'; then
     say "not ready: no other node serves, and this one waits to restore the sessions. Start the other nodes now; see: castor status"
     exit
   fi
