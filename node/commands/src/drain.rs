@@ -55,9 +55,9 @@ pub(super) fn shutdown(args: &ShutdownArgs) -> CommandResult {
     match safety {
         None | Some(CrashSafety::Off | CrashSafety::Starting) => {}
         // A stopping node finishes its journal.
-        Some(CrashSafety::Safe | CrashSafety::CatchingUp) => {
-            print_stderr("to restore the sessions, start all of these nodes together")
-        }
+        Some(CrashSafety::Safe | CrashSafety::CatchingUp) => print_stderr(
+            "to restore the sessions, start all of these nodes together once they have exited",
+        ),
         Some(_) => print_stderr("sessions may be lost: not every node has a current journal"),
     }
     Ok(())

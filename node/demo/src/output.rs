@@ -100,7 +100,7 @@ pub(super) fn print_summary(demo: &RunningDemo<'_>, args: &DemoArgs) {
 
 pub(super) fn print_node_exited(files: &NodeFiles, cause: &str, castor: &Path) {
     print_line(&format!(
-        "{} exited ({cause}). The other nodes keep running. Restart it with\n  {} serve --config {}",
+        "{} exited ({cause}). The demo keeps running. Restart the node with\n  {} serve --config {}",
         files.state.name,
         castor.display(),
         files.config.display()

@@ -289,6 +289,7 @@ impl SessionManager {
         filter: &SessionFilter,
         selection: SessionSelection,
     ) -> Result<SessionMatches, AdminError> {
+        self.ensure_started()?;
         let query = filter.clone();
         let found = self.scanner.run_lookup(move |handle| {
             let keys = lookup::candidate_sessions(handle, &query)?;
@@ -301,6 +302,14 @@ impl SessionManager {
         self.scanner
             .run_scan(move |handle| search(handle, &query, selection, None))
             .await
+    }
+
+    /// A search would miss the sessions that are still on disk or on a peer.
+    fn ensure_started(&self) -> Result<(), AdminError> {
+        self.health
+            .has_started()
+            .then_some(())
+            .ok_or(AdminError::Starting)
     }
 
     /// Counts the sessions of the whole cluster.
@@ -340,10 +349,7 @@ impl SessionManager {
         actor: &Actor,
         filter: &SessionFilter,
     ) -> Result<TerminationResult, AdminError> {
-        // The search would miss the sessions that are still on disk or on a peer.
-        if !self.health.has_started() {
-            return Err(AdminError::Starting);
-        }
+        self.ensure_started()?;
         let Ok(permit) = Arc::clone(&self.termination_permits).try_acquire_owned() else {
             return Err(AdminError::TooManyTerminations);
         };
