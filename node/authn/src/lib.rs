@@ -62,6 +62,7 @@ pub use credential::PasswordCredential;
 pub use outcome::{
     AccountDetails, AuthnOutcome, AuthnRejection, HandlerOutcome, PasswordChangeOutcome,
 };
+use password::HashPoolBusyError;
 pub use password_version::PasswordVersion;
 pub use reloadable::{ReloadableIter, ReloadableList};
 pub use throttle::{Throttle, Throttled};
@@ -89,8 +90,11 @@ pub trait Authenticator: Send + Sync {
     ) -> BoxFuture<'a, HandlerOutcome>;
 
     /// Takes as long as verifying a wrong password. Called when no handler has the user.
-    fn simulate_check<'a>(&'a self, _credential: &'a PasswordCredential) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
+    fn simulate_check<'a>(
+        &'a self,
+        _credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, Result<(), HashPoolBusyError>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Checks whether a user may log in, without verifying a password. The name comes from a
@@ -261,7 +265,10 @@ impl AuthenticatorChain {
         let outcome = self.run_handlers(credential).await;
         if outcome == AuthnOutcome::Rejected(AuthnRejection::UnknownUser) {
             for handler in &self.handlers {
-                handler.simulate_check(credential).await;
+                // *Security*: a rejection would reveal that the user does not exist.
+                if handler.simulate_check(credential).await.is_err() {
+                    return AuthnOutcome::Overloaded;
+                }
             }
         }
         if matches!(outcome, AuthnOutcome::Rejected(_)) {
@@ -322,7 +329,7 @@ impl AuthenticatorChain {
             self.attempts
                 .with_label_values(&[handler.name(), outcome.metric_label()])
                 .inc();
-            let cause = match outcome {
+            let failure = match outcome {
                 HandlerOutcome::Accepted(principal, details) => {
                     let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
                     return match check_name(
@@ -369,20 +376,17 @@ impl AuthenticatorChain {
                         can_change: needs_change && handler.supports_password_change(),
                     };
                 }
-                HandlerOutcome::Busy => "too many logins are waiting".to_owned(),
-                HandlerOutcome::Unavailable(cause) => cause,
+                HandlerOutcome::Busy => AuthnOutcome::Overloaded,
+                HandlerOutcome::Unavailable(cause) => AuthnOutcome::Unavailable(cause),
             };
             // The user may exist here, and the next handler may have a different user with the same
             // name.
             if !handler.is_optional() {
-                return AuthnOutcome::Unavailable(cause);
+                return failure;
             }
-            outage = Some(cause);
+            outage = Some(failure);
         }
-        match outage {
-            Some(cause) => AuthnOutcome::Unavailable(cause),
-            None => AuthnOutcome::Rejected(AuthnRejection::UnknownUser),
-        }
+        outage.unwrap_or(AuthnOutcome::Rejected(AuthnRejection::UnknownUser))
     }
 }
 
@@ -487,13 +491,12 @@ mod tests {
             authenticate(vec![wrong(), accept()]).await,
             AuthnOutcome::Rejected(AuthnRejection::WrongPassword)
         );
-        let busy = || AuthnOutcome::Unavailable("too many logins are waiting".to_owned());
         for (failure, expected) in [
             (
                 unavailable(),
                 AuthnOutcome::Unavailable("silent".to_owned()),
             ),
-            (HandlerOutcome::Busy, busy()),
+            (HandlerOutcome::Busy, AuthnOutcome::Overloaded),
         ] {
             assert_eq!(
                 authenticate(vec![failure.clone(), accept()]).await,
@@ -507,7 +510,7 @@ mod tests {
         }
         assert_eq!(
             authenticate(vec![HandlerOutcome::Busy, unknown()]).await,
-            busy()
+            AuthnOutcome::Overloaded
         );
         assert_eq!(
             authenticate(vec![]).await,

@@ -10,6 +10,7 @@ use prometheus::{
 };
 
 use super::degraded::DegradedState;
+use castor_util::shedding::SheddingMetrics;
 
 static REVISION: OnceLock<&str> = OnceLock::new();
 
@@ -49,6 +50,8 @@ pub struct Metrics {
     pub reload_success: IntGauge,
     /// The files that were skipped because they are invalid.
     pub degraded: DegradedState,
+    /// Queueing delay and shed requests.
+    pub shedding: SheddingMetrics,
     /// Expiry time of each certificate.
     pub certificate_expiry: GaugeVec,
     /// The earliest expiry of SP metadata, or 0 if none expires.
@@ -134,6 +137,7 @@ impl Metrics {
         )?;
         registry.register(Box::new(saml_metadata_fetches.clone()))?;
         Ok(Self {
+            shedding: SheddingMetrics::register(&registry)?,
             registry,
             ready,
             reload_success,

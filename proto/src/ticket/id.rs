@@ -114,7 +114,7 @@ impl fmt::Debug for TicketKey {
 /// A ticket id, which is a credential. `Debug` and [`TicketId::masked`] show only its kind, sequence and last
 /// characters.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
-pub struct TicketId(String);
+pub struct TicketId(pub(super) String);
 
 /// A syntax error in a ticket id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

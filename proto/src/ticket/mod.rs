@@ -14,4 +14,4 @@ pub use id::{
     random_part,
 };
 pub use payload::{Payload, Pgt, Principal, Pt, St, Tgt, Tst};
-pub use summary::{BodySummary, SessionOwner};
+pub use summary::{BodySummary, EncodedAttribute, EncodedAttributes, SessionOwner};
