@@ -103,16 +103,17 @@ impl<'a> LimitedCluster<'a> {
         print_status(&format!("starting {nodes} nodes"));
         let demo = DemoCluster::start(&castor, folder.path().join("run"), nodes, &settings).await?;
         let harness = demo.harness(stop)?;
+        // Outside the groups, other programs could starve the low-priority password threads.
+        let pids = harness.cluster.nodes.iter().map(|node| node.pid);
+        for (group, pid) in groups.iter().zip(pids.clone()) {
+            group.add_process(pid)?;
+        }
         let target = LoadTarget::with_rotating_sessions(
             &harness,
             RequestRoute::Proxy,
             SESSIONS_PER_NODE * nodes,
         )
         .await?;
-        let pids = harness.cluster.nodes.iter().map(|node| node.pid);
-        for (group, pid) in groups.iter().zip(pids.clone()) {
-            group.add_process(pid)?;
-        }
         let generator = LoadGenerator::new(target, options.connections);
         // A node may have stalled during the logins, and must not begin the run with a resync.
         generator.verify_sessions(CATCH_UP_TIME).await?;

@@ -154,6 +154,9 @@ async fn run_below_capacity(
     let load = async { tokio::join!(burst, offer(LIGHT_LOAD, BURST_PHASE_TIME)) };
     let burst = cluster.measure("burst", BURST_PHASE_TIME, load).await;
     generator.drain().await;
+    if cluster.harness().stop.is_set() {
+        return Ok(());
+    }
     for phase in [steady, burst] {
         let failed = phase
             .select(&generator.log().samples, Operation::Pair)
