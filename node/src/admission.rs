@@ -184,7 +184,7 @@ impl AdmissionPolicy for EndpointPolicy {
 
 fn is_idp_callback(head: &Parts) -> bool {
     let mut parameters = head.uri.query().unwrap_or_default().split('&');
-    parameters.any(|parameter| parameter.starts_with(castor_upstream::NAME_PARAMETER))
+    parameters.any(|parameter| parameter.split('=').next() == Some(castor_upstream::NAME_PARAMETER))
 }
 
 #[cfg(test)]

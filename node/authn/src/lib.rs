@@ -264,9 +264,11 @@ impl AuthenticatorChain {
         let started = clock::timer_now();
         let outcome = self.run_handlers(credential).await;
         if outcome == AuthnOutcome::Rejected(AuthnRejection::UnknownUser) {
+            // *Security*: under overload, a rejection would reveal that the user does not exist. But
+            // a handler without lookups may have tested the password, and that guess must count.
+            let may_shed = self.handlers.iter().all(|h| h.supports_lookup());
             for handler in &self.handlers {
-                // *Security*: a rejection would reveal that the user does not exist.
-                if handler.simulate_check(credential).await.is_err() {
+                if handler.simulate_check(credential).await.is_err() && may_shed {
                     return AuthnOutcome::Overloaded;
                 }
             }
@@ -329,7 +331,7 @@ impl AuthenticatorChain {
             self.attempts
                 .with_label_values(&[handler.name(), outcome.metric_label()])
                 .inc();
-            let failure = match outcome {
+            let cause = match outcome {
                 HandlerOutcome::Accepted(principal, details) => {
                     let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
                     return match check_name(
@@ -376,17 +378,20 @@ impl AuthenticatorChain {
                         can_change: needs_change && handler.supports_password_change(),
                     };
                 }
-                HandlerOutcome::Busy => AuthnOutcome::Overloaded,
-                HandlerOutcome::Unavailable(cause) => AuthnOutcome::Unavailable(cause),
+                HandlerOutcome::Busy => return AuthnOutcome::Overloaded,
+                HandlerOutcome::Unavailable(cause) => cause,
             };
             // The user may exist here, and the next handler may have a different user with the same
             // name.
             if !handler.is_optional() {
-                return failure;
+                return AuthnOutcome::Unavailable(cause);
             }
-            outage = Some(failure);
+            outage = Some(cause);
         }
-        outage.unwrap_or(AuthnOutcome::Rejected(AuthnRejection::UnknownUser))
+        match outage {
+            Some(cause) => AuthnOutcome::Unavailable(cause),
+            None => AuthnOutcome::Rejected(AuthnRejection::UnknownUser),
+        }
     }
 }
 
@@ -442,6 +447,17 @@ mod tests {
         fn is_optional(&self) -> bool {
             self.0 == "optional"
         }
+
+        fn supports_lookup(&self) -> bool {
+            self.0 != "bind_only"
+        }
+
+        fn simulate_check<'a>(
+            &'a self,
+            _: &'a PasswordCredential,
+        ) -> BoxFuture<'a, Result<(), HashPoolBusyError>> {
+            Box::pin(async { (self.0 != "busy").then_some(()).ok_or(HashPoolBusyError) })
+        }
     }
 
     fn unavailable() -> HandlerOutcome {
@@ -491,29 +507,34 @@ mod tests {
             authenticate(vec![wrong(), accept()]).await,
             AuthnOutcome::Rejected(AuthnRejection::WrongPassword)
         );
-        for (failure, expected) in [
-            (
-                unavailable(),
-                AuthnOutcome::Unavailable("silent".to_owned()),
-            ),
-            (HandlerOutcome::Busy, AuthnOutcome::Overloaded),
-        ] {
-            assert_eq!(
-                authenticate(vec![failure.clone(), accept()]).await,
-                expected
-            );
-            let names = ["optional", "second"];
-            assert_eq!(
-                authenticate_with(names, vec![failure, accept()]).await,
-                accepted
-            );
-        }
         assert_eq!(
-            authenticate(vec![HandlerOutcome::Busy, unknown()]).await,
+            authenticate(vec![unavailable(), accept()]).await,
+            AuthnOutcome::Unavailable("silent".to_owned())
+        );
+        let names = ["optional", "second"];
+        assert_eq!(
+            authenticate_with(names, vec![unavailable(), accept()]).await,
+            accepted
+        );
+        assert_eq!(
+            authenticate_with(names, vec![HandlerOutcome::Busy, accept()]).await,
             AuthnOutcome::Overloaded
         );
         assert_eq!(
             authenticate(vec![]).await,
+            AuthnOutcome::Rejected(AuthnRejection::UnknownUser)
+        );
+    }
+
+    #[tokio::test]
+    async fn unknown_user_is_shed_unless_the_password_was_tested() {
+        let unknown = vec![HandlerOutcome::Rejected(AuthnRejection::UnknownUser); 2];
+        assert_eq!(
+            authenticate_with(["busy", "second"], unknown.clone()).await,
+            AuthnOutcome::Overloaded
+        );
+        assert_eq!(
+            authenticate_with(["busy", "bind_only"], unknown).await,
             AuthnOutcome::Rejected(AuthnRejection::UnknownUser)
         );
     }

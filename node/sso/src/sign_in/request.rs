@@ -346,7 +346,8 @@ impl Sso {
         endpoint: &str,
         query: Option<&str>,
     ) -> Option<InFlightPermit> {
-        let path = endpoint.strip_prefix(self.prefix())?;
+        // The SAML endpoints are also served without the prefix.
+        let path = endpoint.strip_prefix(self.prefix()).unwrap_or(endpoint);
         // An IdP may redirect to the login page, and its response can be used only once.
         let is_from_idp =
             || query.is_some_and(|query| query.contains(castor_upstream::NAME_PARAMETER));
