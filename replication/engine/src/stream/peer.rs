@@ -37,10 +37,15 @@ impl Engine {
         self.send(origin, PeerMessage::Subscribe { nonce, have });
     }
 
+    /// Repeats a subscription that was lost, as the response to a later heartbeat shows. The new
+    /// nonce voids the pending response, so a timeout alone would never let a slow peer's stream
+    /// start.
     pub(crate) fn resubscribe(&mut self, origin: &Member) {
         let cutoff = self.now.mono.saturating_sub(RESUBSCRIBE_DELAY);
         let is_overdue = self.peers.by_member(origin).is_some_and(|peer| {
-            peer.is_linked && !peer.inbound.started && peer.inbound.subscribed_at < cutoff
+            let subscribed_at = peer.inbound.subscribed_at;
+            let is_overtaken = peer.last_acked_ping >= subscribed_at + RESUBSCRIBE_DELAY / 2;
+            peer.is_linked && !peer.inbound.started && subscribed_at < cutoff && is_overtaken
         });
         if is_overdue {
             self.subscribe(origin);

@@ -29,6 +29,7 @@ mod reachability;
 mod refresh;
 mod rounds;
 mod slow;
+mod starvation;
 mod stream;
 mod upgrade;
 mod values;
