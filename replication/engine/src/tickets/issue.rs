@@ -9,14 +9,20 @@ use castor_proto::ids::{Member, NodeName};
 use castor_proto::limits;
 use castor_proto::message::{PeerMessage, VoteRefusal};
 use castor_proto::ticket::TicketBody;
+use castor_proto::time::TicketTime;
 
 use crate::consensus::single_use::SingleUseBody;
 use crate::consensus::view::{self, ViewCandidate};
+use crate::membership::peers::Peer;
 use crate::timers::Timer;
 use crate::{
     CreateTicketError, Engine, Issued, NewSingleUseTicket, ProtocolViolation, Reply, UpgradeState,
     stats,
 };
+
+/// Concurrent tickets share a view within intervals of this length. A longer one would load the
+/// peers unevenly.
+const VIEW_SHARING_MS: u64 = 8;
 
 /// A ticket that is being issued.
 pub(crate) struct IssueOp {
@@ -32,8 +38,20 @@ pub(crate) struct IssueOp {
 
 impl Engine {
     pub(crate) fn issue(&mut self, command_id: u64, request: NewSingleUseTicket) {
-        let view = self.choose_view();
+        let view = self.share_view().unwrap_or_else(|| self.choose_view());
         self.issue_with(command_id, request, view, 0);
+    }
+
+    /// Returns the view of a concurrent ticket, if [`Self::choose_view`] could still choose it. The
+    /// tickets then travel in the same envelopes, however many peers there are.
+    fn share_view(&self) -> Option<Vec<Member>> {
+        let body = &self.issues.newest()?.ticket.body;
+        let interval = |time: TicketTime| time.as_millis() / VIEW_SHARING_MS;
+        let is_eligible = |member| self.peers.by_member(member).is_some_and(Peer::is_eligible);
+        let can_share = interval(body.created) == interval(self.ticket_time())
+            && body.view.len() == self.config.view_size
+            && body.view.iter().skip(1).all(is_eligible);
+        can_share.then(|| body.view.clone())
     }
 
     /// Chooses a view from the peers that are alive, ready and linked (rule 2).

@@ -28,6 +28,7 @@ mod presence;
 mod reachability;
 mod refresh;
 mod rounds;
+mod scale;
 mod slow;
 mod starvation;
 mod stream;

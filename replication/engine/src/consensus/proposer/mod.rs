@@ -14,10 +14,13 @@ use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{BodySummary, TicketBody, TicketKey};
 use castor_proto::time::TicketTime;
 
-use crate::config::{DelayBounds, Micros};
+use crate::config::{DelayBounds, MS, Micros};
 use crate::timers::Timer;
 use crate::{ClaimOutcome, Engine, Reply, stats};
 use search::TicketSearch;
+
+/// The longest wait for one acceptor before the others are asked too.
+const MAX_HEDGE_DELAY: Micros = 250 * MS;
 
 /// One request's attempt to consume a ticket.
 pub(crate) struct ClaimOp {
@@ -62,6 +65,8 @@ enum ClaimStage {
         ballot: Ballot,
         value: ClaimId,
         accepted: Vec<Member>,
+        /// Members that are asked only after a timeout.
+        reserve: Vec<Member>,
     },
     /// Waits before the next attempt.
     BackingOff,
@@ -140,6 +145,7 @@ impl ClaimOp {
                     ballot,
                     value,
                     accepted,
+                    ..
                 } = &mut self.stage
                     && *ballot == voted
                     && !accepted.contains(from)
@@ -407,7 +413,7 @@ impl Engine {
             self.peers.mark_suspect(&issuer.clone());
         }
         let is_past_deadline = self.now.mono >= op.deadline;
-        match &op.stage {
+        match &mut op.stage {
             ClaimStage::Finding(_) => {
                 if let ClaimStage::Finding(search) =
                     std::mem::replace(&mut op.stage, ClaimStage::BackingOff)
@@ -418,6 +424,18 @@ impl Engine {
             ClaimStage::FindingRoot { .. } => self.end_claim(&op, ClaimOutcome::NoQuorum),
             _ if is_past_deadline => self.end_claim(&op, ClaimOutcome::NoQuorum),
             ClaimStage::BackingOff => self.send_prepare(op_id, op),
+            ClaimStage::Accepting {
+                ballot,
+                value,
+                reserve,
+                ..
+            } if !reserve.is_empty() => {
+                let (reserve, request) = (
+                    std::mem::take(reserve),
+                    VoteRequest::Accept(*ballot, *value),
+                );
+                self.request_peer_votes(op_id, op, &reserve, &request);
+            }
             _ => {
                 op.timeouts += 1;
                 self.fall_back(op_id, op);
@@ -487,18 +505,46 @@ impl Engine {
         if accepted.len() > body.view.len() / 2 {
             return self.finish_decided_claim(op, body, value, false);
         }
+        let request = VoteRequest::Accept(ballot, value);
+        if let Some(last) = self.choose_last_acceptor(body, &accepted) {
+            let is_unasked = |member: &&Member| *member != last && !accepted.contains(member);
+            let reserve = body.view.iter().filter(is_unasked).cloned().collect();
+            op.stage = ClaimStage::Accepting {
+                ballot,
+                value,
+                accepted,
+                reserve,
+            };
+            self.send_vote_request(op_id, &op, last, request);
+            let timeout = self.claim_step_timeout(&op, std::slice::from_ref(last));
+            return self.await_claim(op_id, op, timeout.min(MAX_HEDGE_DELAY));
+        }
         op.stage = ClaimStage::Accepting {
             ballot,
             value,
             accepted: accepted.clone(),
+            reserve: Vec::new(),
         };
-        self.request_votes(
-            op_id,
-            op,
-            body,
-            &VoteRequest::Accept(ballot, value),
-            &accepted,
-        );
+        self.request_votes(op_id, op, body, &request, &accepted);
+    }
+
+    /// Returns the fastest member if this node is outside the view and lacks one vote besides the
+    /// issuer's. In a large cluster that is the usual claim, and asking all members would waste a
+    /// quarter of its messages.
+    fn choose_last_acceptor<'a>(
+        &self,
+        body: &'a TicketBody,
+        accepted: &[Member],
+    ) -> Option<&'a Member> {
+        if body.view.len() != 3 || accepted.len() != 1 || body.view.contains(&self.config.me) {
+            return None;
+        }
+        let others = body.view.iter().filter(|member| !accepted.contains(member));
+        let responsive = others.filter_map(|member| {
+            let peer = self.peers.by_member(member)?;
+            peer.is_eligible().then_some((peer.srtt, member))
+        });
+        responsive.min().map(|(_, member)| member)
     }
 
     // ---- completion ----

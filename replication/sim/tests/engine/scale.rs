@@ -1,0 +1,63 @@
+//! Tests what a ticket costs in a cluster that is larger than a view.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
+use castor_engine::{ClaimOutcome, Reply};
+use castor_proto::ticket::TicketBody;
+use castor_sim::world::{MS, World, is_valid};
+
+fn find_outsider(world: &World, ticket: &TicketBody) -> usize {
+    let is_outside = |i: &usize| !ticket.view.contains(&world.node(*i).member);
+    (0..world.size()).find(is_outside).unwrap()
+}
+
+#[test]
+fn concurrent_tickets_share_a_view_and_all_nodes_take_turns() {
+    let mut world = World::new(9, 1);
+    let session = world.log_in(0);
+    let mut members = BTreeSet::new();
+    for _ in 0..50 {
+        let issue = |_| world.command(0, World::new_ticket(session, "https://a.example/"));
+        let [first, second] = [(); 2].map(issue).map(|id| match world.wait_for_reply(id) {
+            Reply::Issued(Ok(issued)) => issued.body,
+            other => panic!("not issued: {other:?}"),
+        });
+        assert_eq!(first.view, second.view);
+        members.extend(first.view.clone());
+    }
+    assert_eq!(members.len(), 9);
+}
+
+#[test]
+fn claim_outside_the_view_takes_three_requests() {
+    let mut world = World::new(9, 1);
+    let session = world.log_in(0);
+    let ticket = world.issue(0, session);
+    world.run_for(MS);
+    let before = world.delivered;
+    let outsider = find_outsider(&world, &ticket);
+    assert!(is_valid(&world.claim(outsider, &ticket.id, 1)));
+    world.run_for(MS);
+    assert_eq!(world.delivered - before, 6);
+    for node in 0..9 {
+        let replay = world.claim(node, &ticket.id, 2);
+        assert!(matches!(replay, ClaimOutcome::Lost), "{replay:?}");
+    }
+}
+
+#[test]
+fn claim_outside_the_view_needs_no_fallback_if_a_member_has_crashed() {
+    for position in 1..3 {
+        let mut world = World::new(9, 1);
+        let session = world.log_in(0);
+        let ticket = world.issue(0, session);
+        let outsider = find_outsider(&world, &ticket);
+        let victim = (0..9).find(|i| world.node(*i).member == ticket.view[position]);
+        world.crash(victim.unwrap());
+        let started = world.now;
+        assert!(is_valid(&world.claim(outsider, &ticket.id, 1)));
+        assert!(world.now - started < 50 * MS);
+        assert_eq!(world.node(outsider).stats.claim_fallback.load(Relaxed), 0);
+    }
+}
