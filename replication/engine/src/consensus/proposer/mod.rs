@@ -567,9 +567,9 @@ impl Engine {
                 hard_expiry: body.hard_expiry,
                 claim: value,
             };
-            let others = body.view.iter().filter(|m| **m != self.config.me).cloned();
-            for member in others.collect::<Vec<_>>() {
-                self.piggyback.push(&member, decision.clone());
+            let others = body.view.iter().filter(|m| **m != self.config.me);
+            for member in others {
+                self.piggyback.push(member, decision.clone());
             }
         }
         if value != op.claim {
