@@ -353,7 +353,11 @@ impl Engine {
                 let due_at = match deferrable_since.filter(|_| !draining && self.records_uses(peer))
                 {
                     Some(since) if since <= peer.heartbeat_at => mono,
-                    Some(_) => peer.heartbeat_at + self.config.ping_interval * 5 / 4,
+                    // Keep batching if the heartbeat is late, as after two have crossed.
+                    Some(_) => {
+                        peer.heartbeat_at.max(peer.outbound.sent_at)
+                            + self.config.ping_interval * 5 / 4
+                    }
                     None => peer.outbound.sent_at + pace,
                 };
                 let full = self

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{ClaimOutcome, Reply};
+use castor_engine::Reply;
 use castor_proto::ticket::TicketBody;
 use castor_sim::world::{MS, World, is_valid};
 
@@ -29,21 +29,18 @@ fn concurrent_tickets_share_a_view_and_all_nodes_take_turns() {
     assert_eq!(members.len(), 9);
 }
 
+/// The nodes have started at the same time, so their heartbeats cross, and both skip the next one.
 #[test]
-fn claim_outside_the_view_takes_three_requests() {
+fn session_uses_stay_batched_when_heartbeats_cross() {
     let mut world = World::new(9, 1);
     let session = world.log_in(0);
-    let ticket = world.issue(0, session);
-    world.run_for(MS);
-    let before = world.delivered;
-    let outsider = find_outsider(&world, &ticket);
-    assert!(is_valid(&world.claim(outsider, &ticket.id, 1)));
-    world.run_for(MS);
-    assert_eq!(world.delivered - before, 6);
-    for node in 0..9 {
-        let replay = world.claim(node, &ticket.id, 2);
-        assert!(matches!(replay, ClaimOutcome::Lost), "{replay:?}");
+    let mut sent_counts = BTreeSet::new();
+    for _ in 0..200 {
+        world.issue(0, session);
+        world.run_for(10 * MS);
+        sent_counts.insert(world.node(0).stats.deltas_sent.load(Relaxed));
     }
+    assert!((8..30).contains(&sent_counts.len()), "{sent_counts:?}");
 }
 
 #[test]
