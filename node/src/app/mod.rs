@@ -175,7 +175,6 @@ impl App {
         let server_metrics = ServerMetrics::register(assembly.components.metrics.registry())?;
         let mut tasks = assembly.start_tasks(&inputs);
         tasks.push(replica.persist_peer_addresses(&config));
-
         let Assembly {
             components,
             routers,
