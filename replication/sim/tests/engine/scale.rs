@@ -1,11 +1,20 @@
 //! Tests what a ticket costs in a cluster that is larger than a view.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use castor_engine::Reply;
-use castor_proto::ticket::TicketBody;
+use castor_proto::ticket::{TicketBody, TicketKey};
 use castor_sim::world::{MS, World, is_valid};
+
+fn issue_concurrently(world: &mut World, session: TicketKey) -> [Arc<TicketBody>; 2] {
+    let issue = |()| world.command(0, World::new_ticket(session, "https://a.example/"));
+    [(); 2].map(issue).map(|id| match world.wait_for_reply(id) {
+        Reply::Issued(Ok(issued)) => issued.body,
+        other => panic!("not issued: {other:?}"),
+    })
+}
 
 fn find_outsider(world: &World, ticket: &TicketBody) -> usize {
     let is_outside = |i: &usize| !ticket.view.contains(&world.node(*i).member);
@@ -18,11 +27,7 @@ fn concurrent_tickets_share_a_view_and_all_nodes_take_turns() {
     let session = world.log_in(0);
     let mut members = BTreeSet::new();
     for _ in 0..50 {
-        let issue = |_| world.command(0, World::new_ticket(session, "https://a.example/"));
-        let [first, second] = [(); 2].map(issue).map(|id| match world.wait_for_reply(id) {
-            Reply::Issued(Ok(issued)) => issued.body,
-            other => panic!("not issued: {other:?}"),
-        });
+        let [first, second] = issue_concurrently(&mut world, session);
         assert_eq!(first.view, second.view);
         members.extend(first.view.clone());
     }
@@ -44,16 +49,17 @@ fn session_uses_stay_batched_when_heartbeats_cross() {
 }
 
 #[test]
-fn claim_outside_the_view_needs_no_fallback_if_a_member_has_crashed() {
+fn crashed_member_delays_one_claim_outside_the_view() {
     for position in 1..3 {
         let mut world = World::new(9, 1);
         let session = world.log_in(0);
-        let ticket = world.issue(0, session);
+        let [ticket, next] = issue_concurrently(&mut world, session);
         let outsider = find_outsider(&world, &ticket);
         let victim = (0..9).find(|i| world.node(*i).member == ticket.view[position]);
         world.crash(victim.unwrap());
         let started = world.now;
         assert!(is_valid(&world.claim(outsider, &ticket.id, 1)));
+        assert!(is_valid(&world.claim(outsider, &next.id, 2)));
         assert!(world.now - started < 50 * MS);
         assert_eq!(world.node(outsider).stats.claim_fallback.load(Relaxed), 0);
     }

@@ -65,7 +65,7 @@ enum ClaimStage {
         ballot: Ballot,
         value: ClaimId,
         accepted: Vec<Member>,
-        /// Members that are asked only after a timeout.
+        /// Members that are asked only after a timeout or a refusal.
         reserve: Vec<Member>,
     },
     /// Waits before the next attempt.
@@ -78,6 +78,8 @@ enum ProposerStep {
     Wait,
     /// End the claim with this outcome.
     End(ClaimOutcome),
+    /// Ask the members in reserve.
+    Hedge,
     /// Try another ballot.
     FallBack,
     /// Ask the members to accept this value at this ballot. The listed ones already have.
@@ -87,6 +89,10 @@ enum ProposerStep {
 }
 
 impl ClaimStage {
+    fn has_reserve(&self) -> bool {
+        matches!(self, Self::Accepting { reserve, .. } if !reserve.is_empty())
+    }
+
     /// Returns whether `ballot` preempts the current attempt. A late rejection of an earlier
     /// attempt does not.
     fn is_outbid_by(&self, ballot: Ballot) -> bool {
@@ -184,6 +190,9 @@ impl ClaimOp {
         }
         if matches!(&self.stage, ClaimStage::Opening { issuer } if issuer == from) {
             return ProposerStep::FallBack;
+        }
+        if self.stage.has_reserve() {
+            return ProposerStep::Hedge;
         }
         ProposerStep::Wait
     }
@@ -413,7 +422,7 @@ impl Engine {
             self.peers.mark_suspect(&issuer.clone());
         }
         let is_past_deadline = self.now.mono >= op.deadline;
-        match &mut op.stage {
+        match &op.stage {
             ClaimStage::Finding(_) => {
                 if let ClaimStage::Finding(search) =
                     std::mem::replace(&mut op.stage, ClaimStage::BackingOff)
@@ -425,16 +434,14 @@ impl Engine {
             _ if is_past_deadline => self.end_claim(&op, ClaimOutcome::NoQuorum),
             ClaimStage::BackingOff => self.send_prepare(op_id, op),
             ClaimStage::Accepting {
-                ballot,
-                value,
-                reserve,
-                ..
-            } if !reserve.is_empty() => {
-                let (reserve, request) = (
-                    std::mem::take(reserve),
-                    VoteRequest::Accept(*ballot, *value),
-                );
-                self.request_peer_votes(op_id, op, &reserve, &request);
+                accepted, reserve, ..
+            } if op.stage.has_reserve() => {
+                let body = self.claim_body(&op.key);
+                let view = body.iter().flat_map(|body| &body.view);
+                for silent in view.filter(|m| !accepted.contains(m) && !reserve.contains(m)) {
+                    self.peers.mark_suspect(silent);
+                }
+                self.hedge(op_id, op);
             }
             _ => {
                 op.timeouts += 1;
@@ -482,6 +489,7 @@ impl Engine {
         match op.apply_vote(&body, from, vote) {
             ProposerStep::Wait => return Some(op),
             ProposerStep::End(outcome) => self.end_claim(&op, outcome),
+            ProposerStep::Hedge => self.hedge(op_id, op),
             ProposerStep::FallBack => self.fall_back(op_id, op),
             ProposerStep::Accept(ballot, value, acceptors) => {
                 self.send_accept(op_id, op, &body, ballot, value, acceptors);
@@ -545,6 +553,24 @@ impl Engine {
             peer.is_eligible().then_some((peer.srtt, member))
         });
         responsive.min().map(|(_, member)| member)
+    }
+
+    /// Asks the members in reserve to accept the same value at the same ballot.
+    fn hedge(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
+        let ClaimStage::Accepting {
+            ballot,
+            value,
+            reserve,
+            ..
+        } = &mut op.stage
+        else {
+            return self.fall_back(op_id, op);
+        };
+        let (reserve, request) = (
+            std::mem::take(reserve),
+            VoteRequest::Accept(*ballot, *value),
+        );
+        self.request_peer_votes(op_id, op, &reserve, &request);
     }
 
     // ---- completion ----
