@@ -11,7 +11,6 @@ pub mod factors;
 pub mod growth;
 pub mod hashing;
 pub mod load;
-pub mod overload;
 pub mod pairs;
 pub mod race;
 pub mod resend;

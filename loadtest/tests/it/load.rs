@@ -27,7 +27,7 @@ fn plan(operation: LoadOperation, rate: Option<f64>) -> LoadPlan {
     }
 }
 
-pub async fn start_target(
+async fn start_target(
     defects: &[ServerDefect],
     route: RequestRoute,
 ) -> (FakeCluster, Arc<LoadTarget>) {

@@ -6,13 +6,12 @@
 
 pub mod attributes;
 mod codec;
-mod list;
 mod login;
 pub mod name;
 
 use std::borrow::Cow;
 
-use attributes::{Attribute, LazyAttributes};
+use attributes::Attribute;
 pub use attributes::{
     AttributeOrigin, SourceAttributes, UnknownAttribute, UnknownCause, UserAttributes,
 };
@@ -89,12 +88,10 @@ impl User {
 
     /// Returns the input for release policies: the attributes, and the login facts that services
     /// may receive.
-    pub fn releasable_attributes(&self) -> Cow<'_, LazyAttributes> {
-        let mut merged = Cow::Borrowed(&self.attributes.present);
+    pub fn releasable_attributes(&self) -> Cow<'_, [Attribute]> {
+        let mut merged = Cow::Borrowed(&*self.attributes);
         for (name, values) in self.login.to_attributes() {
-            merged
-                .to_mut()
-                .update(|list| attributes::set(list, name, values));
+            attributes::set(merged.to_mut(), name, values);
         }
         merged
     }

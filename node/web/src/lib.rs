@@ -11,7 +11,6 @@
 //! - [`client_ip`]: the client behind reverse proxies
 //! - `agent`: readable names for user agents
 //! - [`prefetch`]: detection of requests that the user did not initiate
-//! - [`overload`]: responses to shed requests
 //! - [`form`], [`multipart`]: parsers for queries and forms
 //!
 //! [`Web`] holds the current state. A reload rebuilds everything and replaces it atomically, so
@@ -30,7 +29,6 @@ pub mod language;
 pub mod messages;
 pub mod multipart;
 pub mod origin;
-pub mod overload;
 pub mod pages;
 pub mod paths;
 pub mod pin;
@@ -42,7 +40,7 @@ pub mod theme;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
@@ -53,7 +51,6 @@ use castor_config::{self as config, ClusterSettingError, LiveConfig};
 use castor_util::files;
 use language::LocaleTag;
 use messages::Messages;
-use pages::overload::OverloadPages;
 use templates::Templates;
 use theme::ColorPalette;
 
@@ -79,7 +76,6 @@ pub struct PageRenderer {
     forgot_password_url: Option<String>,
     /// Templates.
     pub templates: Templates,
-    overload_pages: OnceLock<OverloadPages>,
 }
 
 impl PageRenderer {
@@ -116,7 +112,6 @@ impl PageRenderer {
             themes,
             forgot_password_url: config.help.password.as_ref().map(|link| link.0.clone()),
             templates,
-            overload_pages: OnceLock::new(),
         };
         pages::validate_templates(&renderer)?;
         Ok(renderer)

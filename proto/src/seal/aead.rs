@@ -179,10 +179,6 @@ impl SealedValue {
     /// # Errors
     /// Returns [`SealedValueError::Malformed`] if the value is too short or too long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SealedValueError> {
-        Self::from_vec(bytes.to_vec())
-    }
-
-    fn from_vec(mut bytes: Vec<u8>) -> Result<Self, SealedValueError> {
         let (key, rest) = bytes
             .split_first_chunk()
             .ok_or(SealedValueError::Malformed)?;
@@ -192,12 +188,11 @@ impl SealedValue {
         if !(TAG_BYTES..=MAX_SEALED_VALUE_BYTES + TAG_BYTES).contains(&sealed.len()) {
             return Err(SealedValueError::Malformed);
         }
-        let (key, nonce) = (KeyId(u32::from_be_bytes(*key)), *nonce);
-        bytes.drain(..4 + NONCE_BYTES);
+        let key = KeyId(u32::from_be_bytes(*key));
         Ok(Self {
             key,
-            nonce,
-            sealed: bytes,
+            nonce: *nonce,
+            sealed: sealed.to_vec(),
         })
     }
 
@@ -215,7 +210,7 @@ impl SealedValue {
         if text.len() > MAX_VALUE_TEXT_CHARS {
             return Err(SealedValueError::Malformed);
         }
-        Self::from_vec(base64url::decode(text).ok_or(SealedValueError::Malformed)?)
+        Self::from_bytes(&base64url::decode(text).ok_or(SealedValueError::Malformed)?)
     }
 }
 

@@ -17,7 +17,6 @@
 mod accept;
 mod advertise;
 pub mod bans;
-mod barrier;
 mod board;
 mod clock;
 pub mod config;

@@ -4,11 +4,9 @@
 //! up even if validation fails. If a trusted proxy retries the request, it has the same claim id
 //! and gets the same result.
 
-use std::sync::Arc;
-
 use castor_proto::ids::ClaimId;
 use castor_proto::seal::KeyPurpose;
-use castor_proto::ticket::{Payload, TicketBody, TicketId, TicketKind};
+use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_proto::time::TicketTime;
 use castor_replication::engine::ClaimOutcome;
 
@@ -36,10 +34,14 @@ pub struct ClaimRequest<'a> {
 /// The content of a consumed ticket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimedTicket {
-    /// The ticket itself.
-    pub body: Arc<TicketBody>,
+    /// The content of the ticket itself.
+    pub payload: Payload,
     /// The session in which the user logged in.
     pub session: Session,
+    /// The session first, then each proxy-granting ticket in the chain.
+    pub ancestors: Vec<TicketKey>,
+    /// When the ticket was issued.
+    pub created: TicketTime,
 }
 
 /// Details of a presented ticket, for the audit log.
@@ -54,12 +56,16 @@ pub struct TicketDetails {
 }
 
 impl TicketDetails {
-    fn new(user: Option<String>, body: &TicketBody) -> Self {
-        let (_, service) = body.payload.service().unwrap_or_default();
+    fn new(user: Option<String>, payload: Payload, created: TicketTime) -> Self {
+        let service = match payload {
+            Payload::St(st) => st.service,
+            Payload::Pt(pt) => pt.service,
+            Payload::Tgt(_) | Payload::Pgt(_) | Payload::Tst(_) => String::new(),
+        };
         Self {
             user,
-            service: service.to_owned(),
-            created: body.created,
+            service,
+            created,
         }
     }
 }
@@ -67,7 +73,7 @@ impl TicketDetails {
 impl From<&ClaimedTicket> for TicketDetails {
     fn from(ticket: &ClaimedTicket) -> Self {
         let user = Some(ticket.session.tgt.principal.name.to_string());
-        Self::new(user, &ticket.body)
+        Self::new(user, ticket.payload.clone(), ticket.created)
     }
 }
 
@@ -145,8 +151,7 @@ impl Tickets {
             ClaimOutcome::NoQuorum => return ConsumeOutcome::Undecided,
         };
         // If this node did not have the session, the claim has fetched it.
-        let root = body.root();
-        let Some((session, attributes)) = self.handle.store().find_session(&root) else {
+        let Some(session) = self.handle.store().find(&body.root()) else {
             return ConsumeOutcome::Undecided;
         };
         if session.destroyed.is_some() {
@@ -156,7 +161,7 @@ impl Tickets {
         if !(session.is_understood && self.handle.store().understands(&body.fields)) {
             return ConsumeOutcome::Undecided;
         }
-        let Some(session) = Session::from_stored(root, session, attributes) else {
+        let Some(session) = Session::from_body(session.body, session.last_used) else {
             return ConsumeOutcome::Rejected(TicketRejection::Unknown);
         };
         // The proxy-granting ticket may be from a session that this one has replaced.
@@ -169,7 +174,12 @@ impl Tickets {
         let session = pgt
             .and_then(|pgt| self.replaced_session(pgt.body.root()))
             .unwrap_or(session);
-        ConsumeOutcome::Accepted(Box::new(ClaimedTicket { body, session }))
+        ConsumeOutcome::Accepted(Box::new(ClaimedTicket {
+            payload: body.payload.clone(),
+            session,
+            ancestors: body.ancestors.clone(),
+            created: body.created,
+        }))
     }
 
     fn classify_unknown(&self, ticket: &TicketId) -> TicketRejection {
@@ -199,7 +209,7 @@ impl Tickets {
             Payload::Tgt(tgt) => Some(tgt.principal.id),
             _ => None,
         });
-        Some(TicketDetails::new(user, &body))
+        Some(TicketDetails::new(user, body.payload.clone(), body.created))
     }
 }
 

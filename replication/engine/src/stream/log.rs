@@ -15,7 +15,7 @@ use castor_proto::time::TicketTime;
 use crate::config::Micros;
 
 struct LogSlot {
-    entry: Entry,
+    entry: Arc<Entry>,
     created_at: Micros,
     /// Size of the stream up to the end of this change, in bytes.
     end: u64,
@@ -126,18 +126,17 @@ impl DeltaLog {
 
     pub(crate) fn push(&mut self, entry: Entry, now: Micros, ticket_time: TicketTime) -> u64 {
         self.head_at = ticket_time;
-        // Make room first, or the ring would double its allocation for one slot.
-        if self.ring.len() >= self.capacity
-            && let Some(oldest) = self.ring.pop_front()
-        {
-            self.dropped_bytes = oldest.end;
-            self.first += 1;
-        }
         self.ring.push_back(LogSlot {
             end: self.total_bytes() + entry.weight() as u64,
-            entry,
+            entry: Arc::new(entry),
             created_at: now,
         });
+        if self.ring.len() > self.capacity {
+            if let Some(oldest) = self.ring.pop_front() {
+                self.dropped_bytes = oldest.end;
+            }
+            self.first += 1;
+        }
         self.head()
     }
 
@@ -188,7 +187,7 @@ impl DeltaLog {
             if weight > max_bytes && !batch.is_empty() {
                 break;
             }
-            batch.push(slot.entry.clone());
+            batch.push(Entry::clone(&slot.entry));
         }
         batch.into()
     }

@@ -54,8 +54,6 @@ pub enum ApiLoginError {
     CodeThrottled(u64),
     /// The credentials cannot be verified at the moment.
     Unavailable,
-    /// The password check was shed.
-    Overloaded,
 }
 
 /// An authenticated API client.
@@ -113,7 +111,6 @@ pub async fn authenticate_api_client<'a>(
                 return Err(ApiLoginError::PasswordThrottled(throttled.seconds));
             }
             CredentialResult::Unavailable => return Err(ApiLoginError::Unavailable),
-            CredentialResult::Overloaded => return Err(ApiLoginError::Overloaded),
         };
     let ownership = mfa_ownership(context.sso, &principal, handler).await;
     match (ownership, code) {
@@ -329,7 +326,7 @@ impl ApiLogin {
 
         Ok(UserProfile {
             name: user.name.to_string(),
-            attributes: user.releasable_attributes().to_vec(),
+            attributes: user.releasable_attributes().into_owned(),
             handler: self.handler,
         })
     }

@@ -396,7 +396,6 @@ async fn accept_password(
             response
         }
         CredentialResult::Unavailable => context.error(ErrorPageKind::Busy),
-        CredentialResult::Overloaded => context.error(ErrorPageKind::Overloaded),
     }
 }
 
