@@ -7,6 +7,13 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-env-changed=CASTOR_REVISION");
+
+    // The commit would not be used, and watching it would rebuild the crate and its tests after each commit.
+    if std::env::var_os("CASTOR_REVISION").is_some() {
+        return;
+    }
+
     // A source archive may be unpacked inside another repository, whose commit is not ours.
     if !Path::new("../.git").exists() {
         return;
