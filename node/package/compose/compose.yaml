@@ -2,7 +2,7 @@
 name: castor
 
 x-container: &container
-  image: ${CASTOR_IMAGE:-castor:0.3.0}
+  image: ${CASTOR_IMAGE:-castor:0.4.0}
   read_only: true
   cap_drop: [ALL]
   # Some versions of runc give a tmpfs the mode of the image's folder, which lets only this group write.
