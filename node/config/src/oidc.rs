@@ -3,7 +3,7 @@
 use super::schema::{SettingReader, section};
 use std::path::Path;
 
-use super::types::{ConfigDuration, PublicUrl};
+use super::types::{ConfigDuration, PreferredUsername, PublicUrl};
 use super::value::{ListItem, SettingValue, ValueError, from_string};
 
 section! {
@@ -21,6 +21,12 @@ section! {
         /// Maps claims to attributes, overriding the attribute that Castor would use by default.
         /// The claim keeps its name.
         claims: Vec<OidcMapping> = "", Shared;
+        /// Source of the claim `preferred_username`, unless it is mapped to an attribute. With
+        /// `attribute` it is `uid` or `sAMAccountName`, or the user name if the user has neither.
+        /// With `user_name` it is the user name that the service definition produces, and is sent
+        /// even without the scope `profile`, as in Apereo CAS. After a change, clients that find
+        /// accounts by this claim may [see other users](../reference/oidc.md#preferred_username).
+        preferred_username: PreferredUsername = "attribute", Shared;
         /// Custom scopes, each with its claims.
         scopes: Vec<OidcMapping> = "", Shared;
         /// Whether the `email_verified` claim is true for a user's email address. Set it to false

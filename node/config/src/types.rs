@@ -309,6 +309,16 @@ macro_rules! words {
 }
 
 words! {
+    /// Where the claim `preferred_username` comes from, unless it is mapped to an attribute.
+    pub enum PreferredUsername expected "\"attribute\" or \"user_name\"" {
+        /// The attribute `uid` or `sAMAccountName`, or else the user name.
+        Attribute = "attribute",
+        /// The user name that the service definition produces.
+        UserName = "user_name",
+    }
+}
+
+words! {
     /// What happens while Duo is unavailable.
     pub enum DuoFailureMode expected "\"closed\" or \"open\"" {
         /// Logins that require Duo fail.

@@ -1,5 +1,6 @@
 //! Describes the claims that a client will receive, for the consent page.
 
+use castor_oidc::claims::PREFERRED_USERNAME;
 use serde_json::Value;
 
 use crate::claims::release_claims;
@@ -11,7 +12,6 @@ use castor_sso::sign_in::request::RequestContext;
 
 /// The page shows a pseudonymous subject under `PSEUDONYM_LABEL` instead.
 const SUBJECT_CLAIM: &str = "sub";
-const USERNAME_CLAIM: &str = "preferred_username";
 const PSEUDONYM_LABEL: &str = "pseudonym";
 
 /// Returns whether users must consent before this client receives claims.
@@ -42,7 +42,7 @@ pub(crate) fn describe_release(
         .filter(|(name, _)| *name != EMAIL_VERIFIED);
     let claims = claims.map(|(name, value)| (name.clone(), display_values(value)));
     // Most clients get the user name in two claims. Show it once.
-    let others = claims.filter(|(name, values)| name != USERNAME_CLAIM || *values != subject);
+    let others = claims.filter(|(name, values)| name != PREFERRED_USERNAME || *values != subject);
     let mut attributes: Vec<_> = others.collect();
     attributes.insert(0, (name.to_owned(), subject));
     Some(ConsentRequest {

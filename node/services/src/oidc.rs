@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use castor_oidc::claims::{ClaimMapping, Claims, UserinfoFormat};
+use castor_config::types::PreferredUsername;
+use castor_oidc::claims::{ClaimMapping, Claims, PREFERRED_USERNAME, UserinfoFormat};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
 use castor_signing::KeyKind;
@@ -15,9 +16,11 @@ use castor_url::Url;
 use castor_util::formatting::to_hex;
 
 use super::definition::{PublicKeyLocation, RegisteredService};
-use super::release::{AttributeSelection, PersistentIdGenerator};
+use super::release::{
+    AttributeSelection, PersistentIdGenerator, ReleasedAttributes, UsernameSource,
+};
 use aws_lc_rs::digest::{SHA256, digest};
-use castor_user::attributes::Attributes;
+use castor_user::attributes::{self, Attributes};
 use castor_user::{AccountId, AttributeOrigin, User};
 use serde_json::Value;
 
@@ -27,8 +30,7 @@ pub const OPENID: &str = "openid";
 pub const OFFLINE_ACCESS: &str = "offline_access";
 /// The claim that states whether the email address is verified.
 pub const EMAIL_VERIFIED: &str = "email_verified";
-const PROFILE: &str = "profile";
-const PREFERRED_USERNAME: &str = "preferred_username";
+pub(crate) const PROFILE: &str = "profile";
 
 /// The registration of an OIDC or OAuth 2 client.
 #[derive(Clone, Debug)]
@@ -163,6 +165,7 @@ pub fn claim_mapping(settings: &castor_config::OidcConfig) -> ClaimMapping {
     ClaimMapping {
         attributes: attributes.collect(),
         is_email_verified: settings.email_verified,
+        prefers_user_name: settings.preferred_username == PreferredUsername::UserName,
         scopes: scopes
             .map(|entry| (entry.name.clone(), entry.values.clone()))
             .collect(),
@@ -221,6 +224,20 @@ impl OidcClientSettings {
     pub(crate) fn releases_by_scope(&self) -> bool {
         self.allows_openid && self.scopes.iter().any(|scope| scope != OPENID)
     }
+
+    /// Returns whether `preferred_username` falls back to the user name for these scopes.
+    fn receives_user_name_claim(&self, scopes: &[&str], mapping: &ClaimMapping) -> bool {
+        let has_profile = scopes.contains(&PROFILE);
+        let is_default_claim =
+            mapping.prefers_user_name && self.allows_openid && scopes.contains(&OPENID);
+
+        match self.subject {
+            SubjectType::Public => has_profile || is_default_claim,
+            // The subject is a hash, so the name would be additional information.
+            SubjectType::Stable => has_profile,
+            SubjectType::Pairwise { .. } => is_default_claim,
+        }
+    }
 }
 
 impl RegisteredService {
@@ -265,39 +282,23 @@ impl RegisteredService {
         mapping: &ClaimMapping,
     ) -> Option<UserClaims> {
         let client = self.oidc.as_ref()?;
-        let released = self.release(user, &client.client_id)?;
         let scopes: Vec<&str> = scopes
             .iter()
             .map(String::as_str)
             .filter(|scope| client.permits(scope))
             .collect();
-        let select = |user: &User, released: &Attributes| {
-            if !client.allows_openid {
-                mapping.build_claims(attribute_names(released), released)
-            } else if !scopes.contains(&OPENID) {
-                Claims::new()
-            } else if client.releases_by_scope() {
-                self.claims_for_scopes(user, &scopes, mapping, true)
-            } else {
-                let mut claims = mapping.build_claims(attribute_names(released), released);
-                claims.extend(self.claims_for_scopes(user, &scopes, mapping, false));
-                claims
-            }
-        };
-        let mut claims = select(user, &released.attributes);
+        let (name, mut claims) = self.select_claims(client, user, &scopes, mapping)?;
+
         let mut is_account_email = true;
         if let Cow::Owned(account) = account_attributes_only(user) {
-            let trusted = self
-                .release(&account, &client.client_id)
-                .map(|trusted| select(&account, &trusted.attributes))
+            let (_, trusted) = self
+                .select_claims(client, &account, &scopes, mapping)
                 .unwrap_or_default();
             is_account_email = trusted.get("email") == claims.get("email");
             restrict_to_account(&mut claims, &trusted);
         }
-        let username = (!matches!(client.subject, SubjectType::Pairwise { .. }))
-            .then(|| released.user.clone());
-        // Some clients use `preferred_username` as the account name.
-        if let Some(name) = username.as_ref().filter(|_| scopes.contains(&PROFILE)) {
+
+        if client.receives_user_name_claim(&scopes, mapping) {
             claims
                 .entry(PREFERRED_USERNAME)
                 .or_insert_with(|| name.as_str().into());
@@ -312,16 +313,103 @@ impl RegisteredService {
                 .entry(EMAIL_VERIFIED)
                 .or_insert(mapping.is_email_verified.into());
         }
-        let subject = match &client.subject {
-            SubjectType::Public => released.user,
-            SubjectType::Stable => stable_subject(user)?,
-            SubjectType::Pairwise { sector, id } => id.generate(user, sector),
+
+        let (subject, username) = match &client.subject {
+            SubjectType::Public => (name.clone(), Some(name)),
+            SubjectType::Stable => (stable_subject(user)?, Some(name)),
+            SubjectType::Pairwise { .. } => (name, None),
         };
         Some(UserClaims {
             subject,
             username,
             claims,
         })
+    }
+
+    /// Returns whether this is a client that knows users by a pairwise or anonymous identifier.
+    pub(crate) fn is_pseudonymous_client(&self) -> bool {
+        self.oidc.as_ref().is_some_and(|client| {
+            matches!(client.subject, SubjectType::Pairwise { .. })
+                || matches!(self.username.source, UsernameSource::Anonymous(_))
+        })
+    }
+
+    /// Returns whether the definition has a `claimMappings` entry for this claim.
+    pub(crate) fn maps_claim(&self, claim: &str) -> bool {
+        let mut mappings = self.scope_policies().flat_map(|policy| &policy.attributes);
+        mappings.any(|(name, _)| name == claim)
+    }
+
+    /// Returns the release policies that belong to scopes.
+    pub(crate) fn scope_policies(&self) -> impl Iterator<Item = &ScopeClaims> {
+        let policies = self.release.policies.iter();
+        policies.filter_map(|policy| match &policy.selection {
+            AttributeSelection::Scope(claims) => Some(claims),
+            _ => None,
+        })
+    }
+
+    /// Returns the user's name at the client, and the claims that come from attributes.
+    fn select_claims(
+        &self,
+        client: &OidcClientSettings,
+        user: &User,
+        scopes: &[&str],
+        mapping: &ClaimMapping,
+    ) -> Option<(String, Claims)> {
+        let released = self.release_to_client(client, user)?;
+        let by_policy =
+            || mapping.build_claims(attribute_names(&released.attributes), &released.attributes);
+        let mut claims = if !client.allows_openid {
+            by_policy()
+        } else if !scopes.contains(&OPENID) {
+            Claims::new()
+        } else if client.releases_by_scope() {
+            self.claims_for_scopes(user, scopes, mapping, true)
+        } else {
+            let mut claims = by_policy();
+            claims.extend(self.claims_for_scopes(user, scopes, mapping, false));
+            claims
+        };
+
+        // *Security*: only the definition itself may tell the client who is behind a pseudonym.
+        if let Some(claim) = claims.get_mut(PREFERRED_USERNAME)
+            && self.is_pseudonymous_client()
+            && !self.maps_claim(PREFERRED_USERNAME)
+            && attributes::get(&released.attributes, PREFERRED_USERNAME).is_none()
+        {
+            *claim = released.user.as_str().into();
+        }
+        Some((released.user, claims))
+    }
+
+    /// Applies the release policy. For a client with pairwise subjects, the pseudonym replaces the
+    /// user name, also in a policy's `principalIdAttribute`.
+    fn release_to_client(
+        &self,
+        client: &OidcClientSettings,
+        user: &User,
+    ) -> Option<ReleasedAttributes> {
+        let mut released = self.release(user, &client.client_id)?;
+        let SubjectType::Pairwise { sector, id } = &client.subject else {
+            return Some(released);
+        };
+
+        let pseudonym = id.generate(user, sector);
+        let policies = self.release.policies.iter();
+        for name in policies.filter_map(|policy| policy.principal_id_attribute.as_ref()) {
+            if attributes::get(&released.attributes, name)
+                .is_some_and(|values| values.contains(&released.user))
+            {
+                attributes::set(
+                    &mut released.attributes,
+                    name.clone(),
+                    vec![pseudonym.clone()],
+                );
+            }
+        }
+        released.user = pseudonym;
+        Some(released)
     }
 
     /// Collects claims from the definition's scope policies. `with_defaults` adds the default
@@ -333,14 +421,9 @@ impl RegisteredService {
         mapping: &ClaimMapping,
         with_defaults: bool,
     ) -> Claims {
-        let policies = self.release.policies.iter();
-        let custom = policies.filter_map(|policy| match &policy.selection {
-            AttributeSelection::Scope(custom) => Some(custom),
-            _ => None,
-        });
         let mut claims = Claims::new();
         let mut remaining = scopes.to_vec();
-        for policy in custom {
+        for policy in self.scope_policies() {
             let scope = policy.scope.as_deref();
             if scope.is_none_or(|scope| scopes.contains(&scope)) {
                 claims.extend(policy.select(user, mapping));

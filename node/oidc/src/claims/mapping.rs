@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use super::Claims;
 
+/// The claim that many clients use as the name of the account.
+pub const PREFERRED_USERNAME: &str = "preferred_username";
+
 /// The standard scopes and the common `groups` scope, with their claims.
 pub const STANDARD_SCOPES: [(&str, &[&str]); 5] = [
     (
@@ -17,7 +20,7 @@ pub const STANDARD_SCOPES: [(&str, &[&str]); 5] = [
             "given_name",
             "middle_name",
             "nickname",
-            "preferred_username",
+            PREFERRED_USERNAME,
             "profile",
             "picture",
             "website",
@@ -49,7 +52,7 @@ const DEFAULT_ATTRIBUTES: [(&str, &[&str]); 11] = [
     ("name", &["displayName", "cn"]),
     ("family_name", &["sn", "surname"]),
     ("given_name", &["givenName"]),
-    ("preferred_username", &["uid", "sAMAccountName"]),
+    (PREFERRED_USERNAME, &["uid", "sAMAccountName"]),
     ("email", &["mail"]),
     ("phone_number", &["telephoneNumber"]),
     ("street_address", &["street"]),
@@ -81,6 +84,9 @@ pub struct ClaimMapping {
     pub scopes: BTreeMap<String, Vec<String>>,
     /// Whether users' email addresses are considered verified.
     pub is_email_verified: bool,
+    /// Whether `preferred_username` has no default attributes, so that the user name takes their
+    /// place.
+    pub prefers_user_name: bool,
 }
 
 impl ClaimMapping {
@@ -152,6 +158,10 @@ impl ClaimMapping {
         if let Some(name) = self.attributes.get(claim) {
             return find(name);
         }
+        if claim == PREFERRED_USERNAME && self.prefers_user_name {
+            return find(claim);
+        }
+
         let defaults = DEFAULT_ATTRIBUTES.iter().find(|(name, _)| *name == claim);
         let defaults = defaults.map(|(_, names)| *names).unwrap_or_default();
         find(claim).or_else(|| defaults.iter().find_map(|name| find(name)))

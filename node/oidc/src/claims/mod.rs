@@ -8,7 +8,7 @@ mod tests;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-pub use mapping::{ClaimMapping, STANDARD_SCOPES};
+pub use mapping::{ClaimMapping, PREFERRED_USERNAME, STANDARD_SCOPES};
 
 use crate::token::at_hash;
 
@@ -96,6 +96,8 @@ impl IdToken<'_> {
             );
             add("azp", self.client_id.into());
         }
+        // Not a standard claim of ID tokens, but clients of Apereo CAS may read it.
+        add("client_id", self.client_id.into());
         add("exp", self.expires_at.as_second().into());
         add("iat", self.issued_at.as_second().into());
         if let Some(time) = self.auth_time {

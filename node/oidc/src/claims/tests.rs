@@ -35,6 +35,7 @@ fn claim_mapping() -> ClaimMapping {
         attributes: [("email_verified".to_owned(), "verified".to_owned())].into(),
         scopes: [("campus".to_owned(), campus.to_vec())].into(),
         is_email_verified: true,
+        prefers_user_name: false,
     }
 }
 
@@ -106,7 +107,7 @@ fn id_token_has_standard_claims() {
         json!({
             "iss": "https://sso.example.org/cas/oidc", "sub": "ada", "aud": "app",
             "exp": 4600, "iat": 1000, "auth_time": 900, "nonce": "n", "amr": ["pwd", "otp"],
-            "sid": "s1", "jti": "j1", "at_hash": "77QmUPtjPfzWtF2AnpK9RQ",
+            "client_id": "app", "sid": "s1", "jti": "j1", "at_hash": "77QmUPtjPfzWtF2AnpK9RQ",
             "groups": ["staff"], "office": "12", "course": ["math", "engines"],
             "email": "ada@example.org", "email_verified": true,
         })

@@ -355,6 +355,94 @@ fn pairwise_subjects_match_apereo() {
     assert_eq!(subject(URI, ""), "casuser");
 }
 
+const PAIRWISE: &str = r#""subjectType": "pairwise", "usernameAttributeProvider": {
+    "@class": "PPairwiseOidcRegisteredServiceUsernameAttributeProvider",
+    "persistentIdGenerator": {"salt": "cpaOl1pwGZ439"}}"#;
+const ANONYMOUS: &str = r#""usernameAttributeProvider": {
+    "@class": "PAnonymousRegisteredServiceUsernameAttributeProvider",
+    "persistentIdGenerator": {"salt": "cpaOl1pwGZ439",
+        "@class": "org.apereo.cas.authentication.principal.ShibbolethCompatiblePersistentIdGenerator"}}"#;
+const BY_MAIL: &str = r#""usernameAttributeProvider": {"usernameAttribute": "mail",
+    "@class": "PPrincipalAttributeRegisteredServiceUsernameProvider"}"#;
+const UID_MAPPING: &str = r#""attributeReleasePolicy": {"claimMappings": {"preferred_username": "uid"},
+    "@class": "org.apereo.cas.oidc.claims.OidcProfileScopeAttributeReleasePolicy"}"#;
+
+/// Returns what a client with the scope `profile` receives about a user whose `attribute` is `u4711`.
+fn release_profile(
+    extra: &str,
+    attribute: &str,
+    scopes: &str,
+    mapping: &ClaimMapping,
+) -> crate::oidc::UserClaims {
+    let attributes = [(attribute, "u4711"), ("mail", "casey@example.edu")];
+    let attributes = attributes.map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+    let user = crate::testing::stored_user("casuser", attributes.to_vec());
+    let scopes: Vec<String> = scopes.split(' ').map(str::to_owned).collect();
+
+    let service = client(URI, &format!(r#""scopes": ["openid", "profile"], {extra}"#));
+    service.release_claims(&user, &scopes, mapping).unwrap()
+}
+
+#[test]
+fn preferred_username_is_the_user_name_only_with_the_setting() {
+    let mapped = format!("{BY_MAIL}, {UID_MAPPING}");
+    let by_name = r#""subjectType": "public""#;
+    for (extra, scopes, prefers_user_name, expected) in [
+        (BY_MAIL, "openid profile", false, Some("u4711")),
+        (BY_MAIL, "openid", false, None),
+        (BY_MAIL, "openid profile", true, Some("casey@example.edu")),
+        (BY_MAIL, "openid", true, Some("casey@example.edu")),
+        (by_name, "openid profile", true, Some("casuser")),
+        (&mapped, "openid profile", true, Some("u4711")),
+    ] {
+        let mapping = ClaimMapping {
+            prefers_user_name,
+            ..ClaimMapping::default()
+        };
+        let claims = release_profile(extra, "uid", scopes, &mapping).claims;
+
+        let name = claims.get("preferred_username").and_then(Json::as_str);
+        assert_eq!(name, expected, "{extra} {scopes} {prefers_user_name}");
+    }
+}
+
+#[test]
+fn preferred_username_does_not_reveal_the_user_behind_a_pseudonym() {
+    let plain = ClaimMapping::default();
+    let by_setting = ClaimMapping {
+        attributes: [("preferred_username".to_owned(), "login".to_owned())].into(),
+        ..ClaimMapping::default()
+    };
+
+    for provider in [PAIRWISE, ANONYMOUS] {
+        for (attribute, mapping) in [
+            ("uid", &plain),
+            ("sAMAccountName", &plain),
+            ("preferred_username", &plain),
+            ("login", &by_setting),
+        ] {
+            let released = release_profile(provider, attribute, "openid profile", mapping);
+            assert_ne!(released.subject, "casuser");
+            assert_eq!(released.claims["preferred_username"], released.subject);
+        }
+
+        let mapped = format!("{provider}, {UID_MAPPING}");
+        let released = release_profile(&mapped, "uid", "openid profile", &plain);
+        assert_eq!(released.claims["preferred_username"], "u4711");
+    }
+}
+
+#[test]
+fn principal_id_attribute_is_the_pairwise_subject() {
+    let policy = r#""attributeReleasePolicy": {"principalIdAttribute": "login",
+        "@class": "PReturnAllowedAttributeReleasePolicy"}"#;
+    let service = client(URI, &format!("{PAIRWISE}, {policy}"));
+
+    let (subject, claims) = subject_and_claims(&service, &["openid"]);
+    assert_ne!(subject, "mLee7");
+    assert_eq!(claims, value!({ "login": subject }));
+}
+
 #[test]
 fn unsafe_unsupported_settings_are_rejected() {
     for (extra, key) in [
