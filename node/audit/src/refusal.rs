@@ -296,6 +296,10 @@ reasons! {
     WrongTokenRequest = "wrong_token_request":
         "The redirect URI or PKCE verifier in the token request does not match the authorization \
          request. Correct the client's settings, or update its OIDC library.",
+    QueryNotAllowed = "query_not_allowed":
+        "The client sent its token or other OAuth parameters in the query of the URL. Configure it \
+         to send them in the request body or the Authorization header. If that is not possible, an \
+         administrator can set `allowQueryParameters` in its definition.",
     ConsentDeclined = "consent_declined":
         "The user declined to release attributes to the service. To be asked again, the user can \
          reopen the service.",

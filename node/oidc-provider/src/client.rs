@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use castor_oidc::authorization::ClientCallback;
-use castor_oidc::client_authentication::{ClientCredential, UnverifiedClient, parse_credentials};
+use castor_oidc::client_authentication::{ClientCredential, UnverifiedClient};
 use castor_oidc::token::OAuthTokenError;
 use http::{HeaderValue, Method, StatusCode, header};
 use serde_json::Value;
 
 use crate::issuer::OidcIssuer;
+use crate::parameters::read_credentials;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{AcceptorSet, MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
 use castor_services::RegisteredService;
@@ -133,10 +134,7 @@ pub(crate) async fn authenticate_client(
     context: &RequestContext<'_>,
     form: &Form,
 ) -> Result<ActiveClient, OAuthTokenError> {
-    let header = context.headers.get(header::AUTHORIZATION);
-    let header = header.map(HeaderValue::to_str).transpose();
-    let header = header.map_err(|_| OAuthTokenError::InvalidClient)?;
-    let auth = parse_credentials(header, form.iter())?;
+    let auth = read_credentials(context, form)?;
     let mut ids = auth.client_ids.iter();
     let Some(service) = ids.find_map(|id| context.sso.services.client(id)) else {
         let id = auth.client_ids.first().map(String::as_str);

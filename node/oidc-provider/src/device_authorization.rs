@@ -23,8 +23,8 @@ use crate::OidcServer;
 use crate::client::audit_refusal;
 use crate::client::authenticate_client;
 use crate::client::json_response;
-use crate::client::read_form;
 use crate::issuer::OidcIssuer;
+use crate::parameters::read_parameters;
 use crate::sealed::SealedToken;
 use crate::sealed::seal;
 use crate::sealed::unseal;
@@ -85,7 +85,10 @@ pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
 ) -> Response {
-    let form = read_form(&mut request).await.unwrap_or_default();
+    let form = match read_parameters(&mut request, |_| true).await {
+        Ok(form) => form,
+        Err(response) => return *response,
+    };
     let context = request.context();
     oidc.handle_device_authorization(&context, &form).await
 }

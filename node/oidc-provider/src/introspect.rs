@@ -12,8 +12,8 @@ use crate::bearer::{
 };
 use crate::client::authenticate_client;
 use crate::client::json_response;
-use crate::client::read_form;
 use crate::client_credentials::ClientToken;
+use crate::parameters::read_parameters;
 use crate::sealed::unseal;
 use crate::sealed::{AccessToken, RefreshToken};
 use crate::token::error_response;
@@ -22,12 +22,15 @@ use castor_sso::gate;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 
-/// Handles `POST /oidc/introspect`.
-pub(crate) async fn post(
+/// Handles `/oidc/introspect`.
+pub(crate) async fn handle(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
 ) -> Response {
-    let form = read_form(&mut request).await.unwrap_or_default();
+    let form = match read_parameters(&mut request, has_token).await {
+        Ok(form) => form,
+        Err(response) => return *response,
+    };
     let context = request.context();
     match introspect(&oidc, &context, &form).await {
         Ok(body) => json_response(&context, StatusCode::OK, &body),
@@ -41,12 +44,19 @@ pub(crate) async fn revoke(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
 ) -> Response {
-    let form = read_form(&mut request).await.unwrap_or_default();
+    let form = match read_parameters(&mut request, has_token).await {
+        Ok(form) => form,
+        Err(response) => return *response,
+    };
     let context = request.context();
     match revoke_token(&oidc, &context, &form).await {
         Ok(()) => json_response(&context, StatusCode::OK, &Value::Null),
         Err(error) => error_response(&context, &error),
     }
+}
+
+fn has_token(form: &Form) -> bool {
+    form.has("token")
 }
 
 async fn introspect(

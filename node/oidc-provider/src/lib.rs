@@ -18,9 +18,9 @@
 //! once, but `/serviceValidate` does not accept it. Access and refresh tokens are also `sealed`:
 //! any node can decrypt them, and [`castor_sso::gate`] decides whether they are still valid.
 //!
-//! `client` authenticates clients, and `client_credentials` issues tokens without a user. `claims`
-//! and `individual_claims` select the claims to release, and `disclosure` describes them for the
-//! consent page. `keys` holds the signing keys.
+//! `parameters` reads the requests of clients, `client` authenticates them, and `client_credentials`
+//! issues tokens without a user. `claims` and `individual_claims` select the claims to release, and
+//! `disclosure` describes them for the consent page. `keys` holds the signing keys.
 
 mod authorize;
 mod bearer;
@@ -37,6 +37,7 @@ mod introspect;
 mod issuer;
 mod keys;
 mod logout;
+mod parameters;
 mod request;
 mod sealed;
 mod token;
@@ -83,9 +84,12 @@ impl OidcServer {
             (&OIDC_DISCOVERY, get(discovery::get)),
             (&OIDC_JWKS, get(discovery::jwks)),
             (&OIDC_AUTHORIZE, get(authorize::get).post(authorize::post)),
-            (&OIDC_TOKEN, post(token::post)),
-            (&OIDC_USERINFO, get(userinfo::get).post(userinfo::post)),
-            (&OIDC_INTROSPECT, post(introspect::post)),
+            (&OIDC_TOKEN, post(token::handle).get(token::handle)),
+            (&OIDC_USERINFO, get(userinfo::handle).post(userinfo::handle)),
+            (
+                &OIDC_INTROSPECT,
+                post(introspect::handle).get(introspect::handle),
+            ),
             (&OIDC_REVOKE, post(introspect::revoke)),
             (
                 &OIDC_LOGOUT,

@@ -2,13 +2,13 @@
 
 use axum::Extension;
 use axum::response::Response;
-use castor_oidc::Secret;
 use castor_oidc::claims::IdToken;
 use castor_oidc::jws::{JwtKind, sign};
 use castor_oidc::token::{
     AccessTokenResponse, DEVICE_CODE_RESPONSE_TYPE, GrantRequest as TokenRequest, OAuthTokenError,
     check_verifier,
 };
+use castor_oidc::{ParameterError, Secret};
 use castor_proto::ticket::{TicketId, TicketKey};
 use castor_proto::time::TicketTime;
 use castor_signing::KeyKind;
@@ -18,12 +18,13 @@ use jiff::SignedDuration;
 use crate::OidcServer;
 use crate::bearer::user_token_claims;
 use crate::claims::{acr_or_default, amr, auth_time, release_claims};
-use crate::client::{audit_refusal, authenticate_client, json_response, read_form};
+use crate::client::{audit_refusal, authenticate_client, json_response};
 use crate::client_credentials::issue_client_token;
 use crate::code::AuthorizationCode;
 use crate::individual_claims::IndividualClaims;
 use crate::issuer::OidcIssuer;
 use crate::keys::find_signing_key;
+use crate::parameters::read_parameters;
 use crate::sealed::{AccessToken, RefreshToken, seal, unseal};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::ClaimRequest;
@@ -58,21 +59,21 @@ struct TokenContent<'a> {
     nonce: Option<&'a str>,
 }
 
-/// Handles `POST /oidc/oidcAccessToken`.
-pub(crate) async fn post(
+/// Handles `/oidc/oidcAccessToken`.
+pub(crate) async fn handle(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
 ) -> Response {
-    let form = read_form(&mut request).await;
-    let context = request.context();
-    let result = match &form {
-        Some(form) if is_device_authorization(form) => {
-            return oidc.handle_device_authorization(&context, form).await;
-        }
-        Some(form) => oidc.handle_token_request(&context, form).await,
-        None => Err(OAuthTokenError::UnsupportedGrantType),
+    let form = match read_parameters(&mut request, has_grant).await {
+        Ok(form) => form,
+        Err(response) => return *response,
     };
-    match result {
+    let context = request.context();
+    if is_device_authorization(&form) {
+        return oidc.handle_device_authorization(&context, &form).await;
+    }
+
+    match oidc.handle_token_request(&context, &form).await {
         Ok(tokens) => {
             let response = AccessTokenResponse {
                 access_token: &tokens.access_token,
@@ -84,6 +85,17 @@ pub(crate) async fn post(
             json_response(&context, StatusCode::OK, &response.to_json())
         }
         Err(error) => error_response(&context, &error),
+    }
+}
+
+/// Returns whether a form has all parameters that its grant type requires.
+fn has_grant(form: &Form) -> bool {
+    match TokenRequest::parse(form.iter()) {
+        Ok(TokenRequest::AuthorizationCode { redirect_uri, .. }) => redirect_uri.is_some(),
+        Err(OAuthTokenError::Parameter(ParameterError::Missing(_))) => {
+            is_device_authorization(form)
+        }
+        Ok(_) | Err(_) => true,
     }
 }
 

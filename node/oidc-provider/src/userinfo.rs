@@ -10,31 +10,45 @@ use crate::OidcServer;
 use crate::bearer::{BearerError, TokenSubject};
 use crate::claims::{auth_time, release_claims};
 use crate::client::{json_response, read_form};
+use crate::parameters::audit_query_refusal;
+use castor_audit::AuditAction;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
+
+const TOKEN_PARAMETER: &str = "access_token";
+const QUERY_NOT_ALLOWED: &str = "an access token in the query is not accepted from this client: \
+    send it in the Authorization header, or set allowQueryParameters in its service definition";
 
 enum UserinfoError {
     Token(BearerError),
     /// The token comes from the client credentials grant.
     NoUser,
+    /// The token is in the query, and its client may not send it there.
+    QueryNotAllowed,
 }
 
-/// Handles `GET /oidc/oidcProfile`.
-pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
-    let context = request.context();
-    handle_userinfo(&oidc, &context, read_bearer_token(&context)).await
+/// The access token of a request.
+#[derive(Clone, Copy)]
+struct RequestToken<'a> {
+    text: &'a str,
+    is_in_query: bool,
 }
 
-/// Handles `POST /oidc/oidcProfile`. The token may be in the form.
-pub(crate) async fn post(
+/// Handles `/oidc/oidcProfile`. The token is in the header, the body or the query, in that order.
+pub(crate) async fn handle(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
 ) -> Response {
-    let form = read_form(&mut request).await;
+    let body = read_form(&mut request).await.unwrap_or_default();
+    let query = request.query().unwrap_or_default();
     let context = request.context();
-    let form_token = form
-        .as_ref()
-        .and_then(|form| form.single("access_token").ok()?);
-    handle_userinfo(&oidc, &context, read_bearer_token(&context).or(form_token)).await
+
+    let standard = read_bearer_token(&context).or(body.single(TOKEN_PARAMETER).unwrap_or_default());
+    let in_query = query.single(TOKEN_PARAMETER).unwrap_or_default();
+    let token = RequestToken {
+        text: standard.or(in_query).unwrap_or_default(),
+        is_in_query: standard.is_none(),
+    };
+    handle_userinfo(&oidc, &context, token).await
 }
 
 fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
@@ -46,7 +60,7 @@ fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
 async fn handle_userinfo(
     oidc: &OidcServer,
     context: &RequestContext<'_>,
-    token: Option<&str>,
+    token: RequestToken<'_>,
 ) -> Response {
     let (status, body, challenge) = match find_claims(oidc, context, token).await {
         Ok(claims) => (StatusCode::OK, claims, None),
@@ -59,6 +73,11 @@ async fn handle_userinfo(
             StatusCode::SERVICE_UNAVAILABLE,
             json!({ "error": "temporarily_unavailable" }),
             None,
+        ),
+        Err(UserinfoError::QueryNotAllowed) => (
+            StatusCode::UNAUTHORIZED,
+            json!({ "error": "invalid_request", "error_description": QUERY_NOT_ALLOWED }),
+            Some("Bearer error=\"invalid_request\""),
         ),
         // Not `invalid_token`: the token is valid, and a new one of the same kind would not help.
         Err(UserinfoError::NoUser) => (
@@ -80,12 +99,22 @@ async fn handle_userinfo(
 async fn find_claims(
     oidc: &OidcServer,
     context: &RequestContext<'_>,
-    token: Option<&str>,
+    token: RequestToken<'_>,
 ) -> Result<Value, UserinfoError> {
     let bearer = oidc
-        .authorize_bearer(context, token.unwrap_or_default())
+        .authorize_bearer(context, token.text)
         .await
         .map_err(UserinfoError::Token)?;
+    if token.is_in_query && bearer.client.settings().allows_query_parameters != Some(true) {
+        let user = match &bearer.subject {
+            TokenSubject::User(_, grant) => Some(grant.authorized.user().name().as_str()),
+            TokenSubject::Client(..) => None,
+        };
+        let client = Some(bearer.client.id());
+        audit_query_refusal(context, AuditAction::TokenRefused, client, user);
+        return Err(UserinfoError::QueryNotAllowed);
+    }
+
     let TokenSubject::User(token, grant) = bearer.subject else {
         return Err(UserinfoError::NoUser);
     };

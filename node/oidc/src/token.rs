@@ -35,6 +35,12 @@ pub enum OAuthTokenError {
     /// A parameter is missing, repeated, too long or malformed.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
+    /// The request depends on parameters in its query, and the client may not send them there.
+    #[error(
+        "parameters in the query are not accepted from this client: send them in the body of a POST \
+         request, or set allowQueryParameters in its service definition"
+    )]
+    QueryNotAllowed,
     /// The client is unknown or failed to authenticate.
     #[error("the client is unknown, or its credentials are wrong")]
     InvalidClient,
@@ -96,7 +102,7 @@ impl OAuthTokenError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Parameter(_) => "invalid_request",
+            Self::Parameter(_) | Self::QueryNotAllowed => "invalid_request",
             Self::InvalidClient => "invalid_client",
             Self::InvalidGrant | Self::InvalidVerifier => "invalid_grant",
             Self::UnauthorizedClient => "unauthorized_client",

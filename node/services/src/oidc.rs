@@ -47,6 +47,8 @@ pub struct OidcClientSettings {
     pub scopes: Vec<String>,
     /// The permitted grant types.
     pub grants: Vec<AllowedGrant>,
+    /// Whether the definition lists no grant types.
+    pub(crate) has_default_grants: bool,
     /// Whether each use of a refresh token issues a new one.
     pub rotates_refresh_tokens: bool,
     /// Lifetimes that override the defaults.
@@ -65,6 +67,9 @@ pub struct OidcClientSettings {
     pub has_jwt_access_tokens: bool,
     /// Overrides the cluster's issuer in this client's tokens.
     pub issuer: Option<String>,
+    /// Whether the client may send its parameters and access token in the query. `None` if the
+    /// definition does not say, which does not allow it.
+    pub allows_query_parameters: Option<bool>,
     /// The JWKS file for [`ClientAuthMethod::PrivateKeyJwt`].
     pub(crate) key_file: Option<PublicKeyLocation>,
 }

@@ -64,6 +64,22 @@ impl Form {
         }
     }
 
+    /// Builds a form from decoded names and values.
+    pub fn from_pairs(pairs: &[(&str, &str)]) -> Self {
+        // A vector that grows would leave copies of the values behind.
+        let size = pairs.iter().map(|(name, value)| name.len() + value.len());
+        let mut decoded = Zeroizing::new(Vec::with_capacity(size.sum()));
+
+        let mut push = |text: &str| {
+            let start = decoded.len();
+            decoded.extend_from_slice(text.as_bytes());
+            start..decoded.len()
+        };
+        let fields = pairs.iter().map(|(name, value)| (push(name), push(value)));
+        let fields = fields.collect();
+        Self { decoded, fields }
+    }
+
     fn parse_first(bytes: &[u8], count: usize) -> Self {
         // Decoding never makes a text longer, so the vector does not grow and leaves no copy behind.
         let mut decoded = Zeroizing::new(Vec::with_capacity(bytes.len()));

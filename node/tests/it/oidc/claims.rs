@@ -81,6 +81,17 @@ async fn each_scope_releases_its_claims() {
 }
 
 #[tokio::test]
+async fn setting_sends_the_user_name_as_apereo_does() {
+    let fixture = start_fixture().await;
+    let setting = [("oidc.preferred_username", "\"user_name\"")];
+    fixture.cluster.nodes[0].apply_settings(&setting).await;
+
+    let tokens = fixture.jane_tokens(WIKI, &[("scope", "openid")]).await;
+    let claims = fixture.verify_id_token(0, &tokens).await;
+    assert_eq!(claims["preferred_username"], JANE.0);
+}
+
+#[tokio::test]
 async fn claims_parameter_is_limited_to_permitted_scopes() {
     let fixture = start_fixture().await;
     let requested = json!({

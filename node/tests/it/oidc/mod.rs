@@ -16,6 +16,7 @@ mod operators;
 mod pages;
 mod parameters;
 mod passive;
+mod query_parameters;
 mod refresh;
 mod revocation;
 mod secret_throttle;

@@ -3,7 +3,7 @@
 use super::super::reader::FieldReader;
 use crate::oidc::AllowedGrant;
 
-const GRANT_TYPES_KEY: &str = "supportedGrantTypes";
+pub(super) const GRANT_TYPES_KEY: &str = "supportedGrantTypes";
 const RESPONSE_TYPES_KEY: &str = "supportedResponseTypes";
 const REFRESH_KEY: &str = "generateRefreshToken";
 

@@ -51,6 +51,7 @@ pub(super) fn read(
         redirect_uris,
         scopes: fields.text_list("scopes").unwrap_or_default(),
         grants,
+        has_default_grants: !fields.is_set(grants::GRANT_TYPES_KEY),
         rotates_refresh_tokens: fields.flag("renewRefreshToken", false) || is_public,
         token_lifetimes: token_lifetimes::read(fields),
         userinfo_format: read_userinfo_format(fields),
@@ -60,6 +61,7 @@ pub(super) fn read(
         audiences: fields.text_list("audience").unwrap_or_default(),
         has_jwt_access_tokens: fields.flag("jwtAccessToken", false),
         issuer: fields.web_url("idTokenIssuer"),
+        allows_query_parameters: read_query_permission(fields),
         key_file,
     };
     if allows_openid
@@ -71,6 +73,12 @@ pub(super) fn read(
     }
     unsupported::check(fields);
     settings
+}
+
+fn read_query_permission(fields: &mut FieldReader<'_, '_>) -> Option<bool> {
+    const KEY: &str = "allowQueryParameters";
+    let is_allowed = fields.flag(KEY, false);
+    (is_allowed || fields.is_set(KEY)).then_some(is_allowed)
 }
 
 fn read_userinfo_format(fields: &mut FieldReader<'_, '_>) -> UserinfoFormat {
