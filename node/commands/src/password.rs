@@ -14,6 +14,7 @@ use super::{CommandError, CommandResult, print};
 use castor_authn::password::{DEFAULT_COST, hash};
 use castor_authn::unicode::to_nfc_secret;
 use castor_util::clock::Rng;
+use castor_util::placeholder::check_secret;
 
 const MAX_LINE_BYTES: u64 = 4096;
 
@@ -47,6 +48,8 @@ pub(super) fn read_new() -> Result<Zeroizing<String>, CommandError> {
             "the password is empty; type it, or pass it on standard input".to_owned(),
         ));
     }
+    check_secret(&password)
+        .map_err(|error| CommandError::Usage(format!("the password {error}")))?;
     Ok(password)
 }
 

@@ -2,11 +2,14 @@
 //!
 //! It also handles malformed URLs, which a parser would refuse. It cannot recognize a secret in the path of a URL or in an SQL query.
 
+use castor_util::placeholder::{PlaceholderError, check_secret};
 use regex::{Captures, Regex};
 use toml::Value;
 
 pub(crate) const REDACTED: &str = "***";
 
+/// Sections whose URLs are sent to browsers or services, and therefore need no redaction.
+const PUBLIC_SECTIONS: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
 /// JDBC URLs use the semicolon.
 const PARAMETER_SEPARATORS: [char; 3] = ['?', '&', ';'];
 /// URL parameters of databases and IdPs that are safe to show. Any other might be an API key.
@@ -22,6 +25,26 @@ const SECRET_NAME_PARTS: [&str; 6] = [
     "secret",
     "token",
 ];
+
+/// Returns whether a setting never contains a secret.
+pub(crate) fn is_public(key: &str) -> bool {
+    let mut sections = PUBLIC_SECTIONS.iter();
+    sections.any(|section| key.starts_with(section))
+}
+
+/// Checks that a setting has no mask or placeholder in the places where this module hides secrets.
+/// `is_secret` tells whether the whole value is a secret.
+pub(crate) fn check_secrets(
+    key: &str,
+    value: &Value,
+    is_secret: bool,
+) -> Result<(), PlaceholderError> {
+    match value {
+        Value::String(text) if is_secret => check_secret(text),
+        _ if is_public(key) => Ok(()),
+        _ => check_embedded_secrets(value),
+    }
+}
 
 /// Hides the secrets in a value, at any depth of lists and tables.
 pub(crate) fn redact_value(value: &Value) -> Value {
@@ -97,14 +120,66 @@ fn redact_entry(key: &str, value: &Value) -> Value {
         ("parameters", Value::Table(table)) => {
             let mut table = table.clone();
             for (name, value) in &mut table {
-                let name = name.to_ascii_lowercase();
-                if SECRET_NAME_PARTS.iter().any(|part| name.contains(part)) {
+                if is_secret_name(name) {
                     *value = REDACTED.into();
                 }
             }
             redact_value(&table.into())
         }
         _ => redact_value(value),
+    }
+}
+
+fn is_secret_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRET_NAME_PARTS.iter().any(|part| name.contains(part))
+}
+
+fn check_embedded_secrets(value: &Value) -> Result<(), PlaceholderError> {
+    match value {
+        Value::String(text) => check_url_secrets(text),
+        Value::Array(items) => items.iter().try_for_each(check_embedded_secrets),
+        Value::Table(table) => {
+            table
+                .iter()
+                .try_for_each(|(key, value)| match (key.as_str(), value) {
+                    ("url", Value::String(text)) if text == REDACTED => Err(PlaceholderError::Mask),
+                    ("parameters", Value::Table(parameters)) => {
+                        let mut parameters = parameters.iter();
+                        parameters.try_for_each(|(name, value)| {
+                            check_parameter(name, value.as_str().unwrap_or_default())
+                        })
+                    }
+                    _ => check_embedded_secrets(value),
+                })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_url_secrets(url: &str) -> Result<(), PlaceholderError> {
+    let Some((_, rest)) = url.split_once("://") else {
+        return Ok(());
+    };
+    if let Some((userinfo, _)) = rest.rsplit_once('@') {
+        let (_, password) = userinfo.split_once(':').unwrap_or(("", userinfo));
+        check_secret(password)?;
+    }
+
+    let mut parameters = rest.split(PARAMETER_SEPARATORS).skip(1);
+    parameters.try_for_each(|parameter| {
+        let (name, value) = parameter.split_once('=').unwrap_or(("", parameter));
+        check_parameter(name, value)
+    })
+}
+
+/// Any parameter may have been redacted. Only a secret one is checked for placeholders, because
+/// Castor fills in some of the others itself, such as `{0}`.
+fn check_parameter(name: &str, value: &str) -> Result<(), PlaceholderError> {
+    if value == REDACTED || is_secret_name(name) {
+        check_secret(value)
+    } else {
+        Ok(())
     }
 }
 

@@ -7,15 +7,12 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::redaction::{REDACTED, redact_value};
+use super::redaction::{REDACTED, is_public, redact_value};
 use super::renames::display_name;
 use super::schema::{ReloadBehavior, ResolvedSetting, SettingSpec};
 use super::sections;
 use super::source::SettingOrigin;
 use castor_util::clock::format_timestamp;
-
-/// Sections whose URLs are sent to browsers or services, and therefore need no redaction.
-const PUBLIC_SECTIONS: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
 
 /// Renders the reference as an annotated TOML file, with every default commented out.
 pub fn render_toml() -> String {
@@ -209,10 +206,7 @@ fn redact(setting: &ResolvedSetting) -> Option<toml::Value> {
     let value = setting.value.as_ref()?;
     Some(if setting.secret {
         REDACTED.into()
-    } else if PUBLIC_SECTIONS
-        .iter()
-        .any(|section| setting.key.starts_with(section))
-    {
+    } else if is_public(&setting.key) {
         value.clone()
     } else {
         redact_value(value)

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::redaction::{redact_message, redact_value};
+use super::redaction::{check_secrets, redact_message, redact_value};
 use super::renames::display_name;
 use super::source::{RawSetting, RawSettingValue, SettingOrigin};
 use super::value::SettingValue;
@@ -163,6 +163,11 @@ impl<'a> SettingReader<'a> {
             RawSettingValue::Toml(value) => value.clone(),
             RawSettingValue::Text(text) => T::text_to_toml(text),
         };
+        if let Err(error) = check_secrets(&spec.key, &value, T::SECRET) {
+            self.report_at(&entry.origin, &spec.key, &error.to_string());
+            return None;
+        }
+
         let mut parsed = T::from_toml(&value, base);
         if let (Err(_), RawSettingValue::Text(text)) = (&parsed, &entry.raw)
             && let Some(text) = strip_quotes(text)

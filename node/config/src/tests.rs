@@ -332,6 +332,39 @@ fn embedded_secrets_are_redacted_in_output_and_errors() {
 }
 
 #[test]
+fn masks_and_placeholders_are_not_secrets() {
+    for (text, expected) in [
+        ("ops.token = '***'", "mask"),
+        ("ops.token = '{{ vault_castor_ops }}'", "placeholder"),
+        ("hook.secret = '${CASTOR_HOOK_KEY}'", "placeholder"),
+        ("hook.url = 'https://hook.example.edu/?code=***'", "mask"),
+        (
+            "authn.rest.url = 'https://a.example/?key=%KEY%'",
+            "placeholder",
+        ),
+        ("outbound.proxy = 'http://castor:***@proxy:3128'", "mask"),
+        (
+            "authn.sql = [{ url = 'mysql://a:$PW@db/a' }]",
+            "placeholder",
+        ),
+        ("authn.attributes = [{ url = '***' }]", "mask"),
+        (
+            "authn.upstream = [{ oidc.parameters.apiKey = '***' }]",
+            "mask",
+        ),
+    ] {
+        let errors = load_errors(text).concat();
+        assert!(errors.contains(expected), "{text}: {errors}");
+    }
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "__CASTOR_OPS_TOKEN__\n").unwrap();
+    let set = format!("ops.token_file={}", file.path().display());
+    let errors = load_with("", &[], &[&set]).unwrap_err();
+    assert!(errors[0].contains("placeholder"), "{errors:?}");
+}
+
+#[test]
 fn secret_is_read_from_file_and_never_shown() {
     let secret = "0123456789abcdef0123";
     let dir = tempfile::tempdir().unwrap();

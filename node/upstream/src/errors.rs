@@ -31,6 +31,12 @@ pub(crate) enum ProviderSettingError {
     Pem(&'static str, PathBuf, PemFileError),
     #[error("{0}: {1}: the file is empty")]
     EmptySecret(&'static str, PathBuf),
+    #[error("{0}: {1}: {2}")]
+    Placeholder(
+        &'static str,
+        PathBuf,
+        castor_util::placeholder::PlaceholderError,
+    ),
     #[error(
         "header.secret_file: {0}: has fewer than {MIN_SECRET_CHARS} characters; fill it with `openssl rand -hex 32`"
     )]

@@ -4,6 +4,7 @@
 //! - [`clock`] is the only code that reads the clocks and the random source.
 //! - [`files`] has bounded reads and atomic writes, and [`text`] decodes text files.
 //! - [`mass_removal`] detects truncated lists.
+//! - [`placeholder`] recognizes masks and template variables in place of secrets.
 //! - [`addresses`] connects to a host with several addresses.
 //! - [`shedding`] has the queue that limits its delay under overload.
 //! - [`percent`] and [`formatting`] format values.
@@ -14,6 +15,7 @@ pub mod files;
 pub mod formatting;
 pub mod mass_removal;
 pub mod percent;
+pub mod placeholder;
 pub mod shedding;
 pub mod text;
 

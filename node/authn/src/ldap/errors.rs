@@ -38,6 +38,8 @@ pub enum PasswordFileError {
     Unreadable(PathBuf, std::io::Error),
     #[error("{0}: is empty: write the password into it")]
     Empty(PathBuf),
+    #[error("{0}: {1}")]
+    Placeholder(PathBuf, castor_util::placeholder::PlaceholderError),
 }
 
 /// Why a directory cannot serve logins.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use castor_ldap::{GroupSearch, Scope, SearchAccount, UserSearch, filter};
+use castor_util::placeholder::check_secret;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
 
@@ -79,6 +80,8 @@ pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, Passw
     if password.is_empty() {
         return Err(PasswordFileError::Empty(path.to_owned()));
     }
+    check_secret(password)
+        .map_err(|error| PasswordFileError::Placeholder(path.to_owned(), error))?;
     Ok(Zeroizing::new(password.to_owned()))
 }
 
@@ -101,6 +104,15 @@ pub(super) fn tls_config(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn password_file_with_a_placeholder_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "{{ ldap_password }}\n").unwrap();
+
+        let result = read_password_file(file.path());
+        assert!(matches!(result, Err(PasswordFileError::Placeholder(..))));
+    }
 
     #[test]
     fn missing_password_file_error_suggests_command() {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use castor_proto::time::WallMs;
+use castor_util::placeholder::check_secret;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -205,6 +206,10 @@ fn read_passphrase(args: &PassphraseArgs, is_new: bool) -> Result<Zeroizing<Stri
         return Err(CommandError::Usage(format!(
             "the passphrase needs {MIN_PASSPHRASE_CHARS} characters or more"
         )));
+    }
+    // An existing backup must open with the passphrase that it has.
+    if is_new && let Err(error) = check_secret(&passphrase) {
+        return Err(CommandError::Usage(format!("the passphrase {error}")));
     }
     Ok(passphrase)
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_util::addresses;
+use castor_util::placeholder::{PlaceholderError, check_secret};
 use lettre::Message;
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
@@ -29,6 +30,8 @@ const DATA_REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 enum SmtpSetupError {
     #[error("mail.password_file: {0}: {1}")]
     PasswordFile(PathBuf, std::io::Error),
+    #[error("mail.password_file: {0}: {1}")]
+    Placeholder(PathBuf, PlaceholderError),
     #[error("mail.ca_file: {0}: {1}")]
     CaFile(PathBuf, PemFileError),
     #[error("mail.ca_file: {0}: {1}")]
@@ -271,6 +274,8 @@ fn load_parameters(
         let password = read_bounded(file).map(Zeroizing::new);
         let password =
             password.map_err(|error| SmtpSetupError::PasswordFile(file.clone(), error))?;
+        check_secret(&password)
+            .map_err(|error| SmtpSetupError::Placeholder(file.clone(), error))?;
         let password = password.trim_end_matches(['\n', '\r']).to_owned();
         Ok::<_, SmtpSetupError>(Credentials::new(user.clone(), password))
     });

@@ -2,6 +2,7 @@
 
 use castor_oidc::Secret;
 use castor_oidc::jwk;
+use castor_util::placeholder::check_secret;
 use zeroize::Zeroizing;
 
 use super::super::PublicKeyLocation;
@@ -15,14 +16,10 @@ const JWKS: &str = "jwks";
 pub(super) fn read_id(fields: &mut FieldReader<'_, '_>) -> String {
     const KEY: &str = "clientId";
     let id = fields.required_text(KEY, 512).unwrap_or_default();
-    if is_expression(&id) {
+    if id.contains("${") || id.contains("#{") {
         fields.error_at(KEY, "expressions are not evaluated; write the name itself");
     }
     id.trim().to_owned()
-}
-
-fn is_expression(text: &str) -> bool {
-    text.contains("${") || text.contains("#{")
 }
 
 /// Returns the authentication method, and the location of the JWKS if it is in a file.
@@ -82,11 +79,8 @@ fn read_secrets(fields: &mut FieldReader<'_, '_>) -> Vec<Secret> {
     {
         let message = "is encrypted with a key of Apereo CAS: write the secret in plain text";
         fields.error_at(CLIENT_SECRET, message);
-    } else if secrets.iter().any(|secret| is_expression(secret)) {
-        fields.error_at(
-            CLIENT_SECRET,
-            "expressions are not evaluated; write the secret itself",
-        );
+    } else if let Err(error) = secrets.iter().try_for_each(|secret| check_secret(secret)) {
+        fields.error_at(CLIENT_SECRET, &error.to_string());
     }
     secrets
         .iter()

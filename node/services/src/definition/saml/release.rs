@@ -10,12 +10,6 @@ use crate::saml::EntityFilter;
 /// Reads an `EduPersonTargetedIdAttributeReleasePolicy`.
 pub(in super::super) fn read_targeted_id(policy: &mut FieldReader<'_, '_>) -> AttributeSelection {
     let salt = policy.salt();
-    if salt.contains("${") || salt.contains("#{") {
-        policy.error_at(
-            "salt",
-            "expressions are not evaluated; write the salt itself",
-        );
-    }
     let name = if policy.flag("useUniformResourceName", false) {
         "urn:oid:1.3.6.1.4.1.5923.1.1.1.10"
     } else {

@@ -444,6 +444,28 @@ fn principal_id_attribute_is_the_pairwise_subject() {
 }
 
 #[test]
+fn masks_and_placeholders_are_not_client_secrets() {
+    for secret in ["*****", "{{ client_secret }}", "<secret>", "$WIKI_SECRET"] {
+        for extra in [
+            format!(r#""clientSecret": "{secret}""#),
+            format!(r#""clientSecrets": [{{"value": "{secret}"}}]"#),
+        ] {
+            let (service, report) = read_client(OIDC, URI, &extra);
+            assert!(service.is_none(), "{extra}");
+            assert_eq!(report.errors[0].key, "clientSecret");
+        }
+    }
+
+    for provider in [PAIRWISE, ANONYMOUS] {
+        let (service, report) = read_client(OIDC, URI, &provider.replace("cpaOl1pwGZ439", "*****"));
+        assert!(service.is_none() && report.errors[0].key.ends_with(".salt"));
+    }
+
+    let random = client_settings(r#""clientSecret": "r7${Gk2!pQ9z#{w4Tn""#);
+    assert_eq!(random.secrets().len(), 1);
+}
+
+#[test]
 fn unsafe_unsupported_settings_are_rejected() {
     for (extra, key) in [
         (
