@@ -1,4 +1,4 @@
-//! `/v1/tickets/{id}`: issues service tickets from a session, checks the session, and ends it.
+//! `/v1/tickets/{id}`: issues service tickets from a session, checks the session, and deletes either.
 
 use axum::body::Body;
 use axum::extract::Path;
@@ -9,12 +9,13 @@ use http::StatusCode;
 
 use super::{RestError, TEXT, log_in, read_form, respond};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
-use castor_cluster::tickets::SessionLookup;
+use castor_cluster::tickets::{ClaimRequest, SessionLookup};
 use castor_services::service_url::ServiceUrl;
-use castor_sso::gate::{self, Denial, SsoSession, TicketDestination};
+use castor_sso::gate::{self, ConsumeTicketError, Denial, SsoSession, TicketDestination};
 use castor_sso::sign_in::logout::{self, LogoutInitiator};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::cookies::SessionCookie;
+use castor_web::paths::REST_TICKET;
 
 /// Handles `POST /v1/tickets/{id}`.
 pub(crate) async fn post(Path(id): Path<String>, mut request: HttpRequest) -> Response {
@@ -34,11 +35,17 @@ pub(crate) async fn get(Path(id): Path<String>, request: HttpRequest) -> Respons
     respond_with_id(&context, found.await)
 }
 
-/// Handles `DELETE /v1/tickets/{id}` like a logout, except that front-channel services are not
-/// notified. The response is the same if the session has already ended.
+/// Handles `DELETE /v1/tickets/{id}`. For a session it is a logout, except that front-channel
+/// services are not notified. The response is the same if the ticket is no longer valid.
 pub(crate) async fn delete(Path(id): Path<String>, request: HttpRequest) -> Response {
     let context = request.context();
-    respond_with_id(&context, end_session(&context, &id).await)
+    let result = match TicketId::parse(&id) {
+        Ok(ticket) if ticket.kind() == Some(TicketKind::St) => {
+            delete_service_ticket(&context, ticket).await
+        }
+        _ => end_session(&context, &id).await,
+    };
+    respond_with_id(&context, result)
 }
 
 fn respond_with_id(context: &RequestContext<'_>, result: Result<TicketId, RestError>) -> Response {
@@ -82,6 +89,36 @@ async fn end_session(context: &RequestContext<'_>, id: &str) -> Result<TicketId,
         .await
         .map_err(Denial::from)?;
     Ok(id)
+}
+
+/// Consumes a service ticket, so that no service can validate it.
+async fn delete_service_ticket(
+    context: &RequestContext<'_>,
+    ticket: TicketId,
+) -> Result<TicketId, RestError> {
+    read_form(context, Body::empty()).await?;
+    let masked = ticket.masked();
+    log_ticket(&masked);
+
+    let claim = ClaimRequest {
+        request_id: &context.client.request_id,
+        endpoint: REST_TICKET,
+        ticket: &ticket,
+        service: "",
+        pgt_url: None,
+        renew: false,
+        format: None,
+    };
+    match gate::consume(context, &claim).await {
+        Ok(consumed) => context.audit(
+            AuditAction::ServiceTicketValidateFailed,
+            Some(consumed.user_name()),
+            format!("{masked}: deleted by a REST request"),
+        ),
+        Err(ConsumeTicketError::Refused(..)) => {}
+        Err(ConsumeTicketError::Undecided) => return Err(Denial::UNDECIDED.into()),
+    }
+    Ok(ticket)
 }
 
 async fn issue_service_ticket(

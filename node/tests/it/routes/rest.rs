@@ -71,6 +71,19 @@ async fn client_logs_in_gets_tickets_and_logs_out_on_any_node() {
     let validated = send(&cluster, 0, Method::GET, &query).await;
     assert!(validated.body.contains("<cas:isFromNewLogin>true<"));
 
+    let unwanted = post(&cluster, 1, &path, &[("service", SERVICE)]).await.body;
+    let deleted = send(
+        &cluster,
+        0,
+        Method::DELETE,
+        &format!("/v1/tickets/{unwanted}"),
+    )
+    .await;
+    assert_eq!(deleted.status, 200);
+    let query = format!("/serviceValidate?service={SERVICE}&ticket={unwanted}");
+    let validated = send(&cluster, 2, Method::GET, &query).await;
+    assert!(validated.body.contains("INVALID_TICKET"), "{validated:?}");
+
     let ended = send(&cluster, 1, Method::DELETE, &path).await;
     assert_eq!((ended.status.as_u16(), ended.body), (200, tgt));
     for node in 0..3 {
