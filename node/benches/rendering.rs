@@ -9,6 +9,8 @@ use std::hint::black_box;
 use castor_cas::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
 use castor_cas::response::{json, plain, xml};
 use castor_config::Config;
+use castor_services::credentials::LoginCredentials;
+use castor_user::LoginFacts;
 use castor_web::PageRenderer;
 use castor_web::language::LanguagePreferences;
 use castor_web::pages::{LoginFailure, LoginPage, Page};
@@ -42,6 +44,7 @@ fn success() -> ValidationOutcome {
         facts: Some(AuthenticationFacts {
             long_term: false,
             new_login: true,
+            credentials: LoginCredentials::new(&LoginFacts::default(), "ldap"),
         }),
         authenticated_at: "2026-11-20T17:30:00.123Z".into(),
         pgt_iou: None,

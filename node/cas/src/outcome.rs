@@ -2,6 +2,20 @@
 
 use castor_audit::RefusalReason;
 use castor_cluster::tickets::TicketRejection;
+use castor_services::credentials::LoginCredentials;
+
+/// When the user logged in.
+pub(crate) const AUTHENTICATION_DATE: &str = "authenticationDate";
+/// Whether the session is a remember-me session.
+pub(crate) const LONG_TERM: &str = "longTermAuthenticationRequestTokenUsed";
+/// Whether the user presented credentials for the ticket.
+pub(crate) const NEW_LOGIN: &str = "isFromNewLogin";
+const CREDENTIAL_TYPE: &str = "credentialType";
+const CREDENTIAL_ATTRIBUTES: [&str; 3] = [
+    CREDENTIAL_TYPE,
+    "authenticationMethod",
+    "successfulAuthenticationHandlers",
+];
 
 /// The error codes of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +59,23 @@ pub struct AuthenticationFacts {
     pub long_term: bool,
     /// Whether the user presented credentials for this ticket.
     pub new_login: bool,
+    /// The credentials with which the user logged in.
+    pub credentials: LoginCredentials,
+}
+
+impl AuthenticationFacts {
+    /// Returns the attributes that describe the credentials, each with one value for each factor.
+    pub fn credential_attributes(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, impl Iterator<Item = &str>)> {
+        CREDENTIAL_ATTRIBUTES.into_iter().map(move |name| {
+            let values = self.credentials.iter().map(move |credential| match name {
+                CREDENTIAL_TYPE => credential.class,
+                _ => &*credential.handler,
+            });
+            (name, values)
+        })
+    }
 }
 
 /// The content of a successful response.
@@ -63,6 +94,20 @@ pub struct ValidationSuccess {
     pub pgt_iou: Option<String>,
     /// The proxies in the chain, newest first.
     pub proxies: Vec<String>,
+}
+
+impl ValidationSuccess {
+    /// Returns the released attributes, without those that could pass for one of the `facts`.
+    pub(crate) fn user_attributes(&self) -> impl Iterator<Item = &(String, Vec<String>)> {
+        let is_fact = |name: &str| {
+            let mut facts = [AUTHENTICATION_DATE, LONG_TERM, NEW_LOGIN]
+                .iter()
+                .chain(&CREDENTIAL_ATTRIBUTES);
+            facts.any(|fact| fact.eq_ignore_ascii_case(name))
+        };
+        let attributes = self.attributes.iter();
+        attributes.filter(move |(name, _)| self.facts.is_none() || !is_fact(name))
+    }
 }
 
 /// A failure response. The text is never blank, because some clients use it to detect a failure.

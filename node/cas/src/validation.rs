@@ -270,9 +270,10 @@ async fn check_ticket(
             }
         }
     };
-    let facts = released.authentication.then_some(AuthenticationFacts {
+    let facts = released.authentication.then(|| AuthenticationFacts {
         long_term: authorized.is_remembered(),
         new_login: content.from_new_login,
+        credentials: authorized.credentials(),
     });
     ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: released.user,

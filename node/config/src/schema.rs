@@ -139,18 +139,8 @@ impl<'a> SettingReader<'a> {
 
     /// Parses one setting. Reports a problem and returns `None` if it is missing or invalid.
     pub fn read_key<T: SettingValue>(&mut self, spec: &SettingSpec) -> Option<T> {
-        let entry = match self.entries.get(&spec.key) {
-            Some(entry) => {
-                if let (true, SettingOrigin::File { path, .. }) = (T::SECRET, &entry.origin) {
-                    self.secret_files.push((spec.key.clone(), path.clone()));
-                }
-                entry.clone()
-            }
-            None if T::SECRET => match self.secret_from_file(&spec.key)? {
-                Some(entry) => entry,
-                None => return self.read_default(spec),
-            },
-            None => return self.read_default(spec),
+        let Some(entry) = self.find_entry(&spec.key, T::SECRET)? else {
+            return self.read_default(spec);
         };
         let base = match entry.origin {
             SettingOrigin::File { .. } => self.base_dir,
@@ -213,6 +203,21 @@ impl<'a> SettingReader<'a> {
         }
         self.record::<T>(spec, Some(value), entry.origin);
         Some(parsed)
+    }
+
+    /// Returns the value of a setting as it was given. Returns `Some(None)` if it is unset, and
+    /// `None` after reporting a problem.
+    fn find_entry(&mut self, key: &str, is_secret: bool) -> Option<Option<RawSetting>> {
+        match self.entries.get(key) {
+            Some(entry) => {
+                if let (true, SettingOrigin::File { path, .. }) = (is_secret, &entry.origin) {
+                    self.secret_files.push((key.to_owned(), path.clone()));
+                }
+                Some(Some(entry.clone()))
+            }
+            None if is_secret => self.secret_from_file(key),
+            None => Some(None),
+        }
     }
 
     fn read_default<T: SettingValue>(&mut self, spec: &SettingSpec) -> Option<T> {

@@ -76,8 +76,8 @@ async fn handle_userinfo(
         ),
         Err(UserinfoError::QueryNotAllowed) => (
             StatusCode::UNAUTHORIZED,
-            json!({ "error": "invalid_request", "error_description": QUERY_NOT_ALLOWED }),
-            Some("Bearer error=\"invalid_request\""),
+            json!({ "error": "invalid_token", "error_description": QUERY_NOT_ALLOWED }),
+            Some("Bearer error=\"invalid_token\""),
         ),
         // Not `invalid_token`: the token is valid, and a new one of the same kind would not help.
         Err(UserinfoError::NoUser) => (

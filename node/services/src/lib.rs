@@ -12,7 +12,8 @@
 //!
 //! - [`registry`] finds the first definition that matches a [`service_url`].
 //! - [`dry_run`] explains a lookup to an operator. [`base_url`] and [`duplicates`] find conflicting
-//!   definitions, and [`mistakes`] misleading ones.
+//!   definitions, [`mistakes`] misleading ones, and [`differences`] those that behave differently
+//!   in Apereo CAS.
 //!
 //! Policies:
 //!
@@ -28,7 +29,9 @@ pub mod authn_context;
 pub mod backup;
 pub mod base_url;
 pub mod connect;
+pub mod credentials;
 pub mod definition;
+pub mod differences;
 pub mod dot_segments;
 pub mod dry_run;
 pub mod duo;

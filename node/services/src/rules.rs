@@ -10,8 +10,9 @@ use std::ops::Not;
 
 use castor_config::{Config, MAX_SESSION_ATTRIBUTE_BYTES, UserSelector};
 use castor_user::name::{is_equivalent, to_nfc};
-use castor_user::{LoginMethod, UnknownAttribute, UnknownCause, User, is_reserved};
+use castor_user::{UnknownAttribute, UnknownCause, User, is_reserved};
 
+use super::credentials::credential_class;
 use super::pattern::Pattern;
 
 /// The attribute under which access rules see the login method, as in Apereo CAS.
@@ -146,11 +147,7 @@ impl<'a> AttributeCondition<'a> {
         if !self.attribute.eq_ignore_ascii_case(CREDENTIAL_TYPE) {
             return self.evaluate(user);
         }
-        match user.login.method {
-            LoginMethod::Password => self.test("UsernamePasswordCredential"),
-            LoginMethod::Passkey { .. } => self.test("WebAuthnCredential"),
-            LoginMethod::Upstream(_) => self.test("ClientCredential"),
-        }
+        self.test(credential_class(&user.login.method))
     }
 
     fn test(self, value: &str) -> Truth {

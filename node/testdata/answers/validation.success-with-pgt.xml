@@ -13,6 +13,9 @@ x-content-type-options: nosniff
       <cas:authenticationDate>TIME</cas:authenticationDate>
       <cas:longTermAuthenticationRequestTokenUsed>false</cas:longTermAuthenticationRequestTokenUsed>
       <cas:isFromNewLogin>false</cas:isFromNewLogin>
+      <cas:credentialType>UsernamePasswordCredential</cas:credentialType>
+      <cas:authenticationMethod>Static Credentials</cas:authenticationMethod>
+      <cas:successfulAuthenticationHandlers>Static Credentials</cas:successfulAuthenticationHandlers>
       <cas:mail>casuser@example.edu</cas:mail>
       <cas:memberOf>staff</cas:memberOf>
       <cas:memberOf>R&amp;D</cas:memberOf>

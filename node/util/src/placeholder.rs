@@ -115,7 +115,7 @@ fn is_mask(text: &str) -> bool {
 
 /// Finds `${NAME}`, `{{ name }}` and similar expressions, alone or next to ordinary text.
 fn has_expression(text: &str) -> bool {
-    let is_ordinary = |text: &str| consists_of(text, "-_.:/ ${}");
+    let is_ordinary = |text: &str| consists_of(text, "-_.:/ #${}");
 
     EXPRESSION_DELIMITERS.iter().any(|(open, close)| {
         let Some((before, rest)) = text.split_once(open) else {

@@ -3,8 +3,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::xml::AUTHENTICATION_ATTRIBUTES;
-use crate::outcome::{CasFailure, ProxyOutcome, ValidationOutcome, ValidationSuccess};
+use crate::outcome::{
+    AUTHENTICATION_DATE, CasFailure, LONG_TERM, NEW_LOGIN, ProxyOutcome, ValidationOutcome,
+    ValidationSuccess,
+};
 
 /// How to write an attribute with a single value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +21,13 @@ impl SingleValueStyle {
     /// Converts the setting `validation.json_lists`.
     pub fn from_setting(lists: bool) -> Self {
         if lists { Self::List } else { Self::Scalar }
+    }
+
+    fn wrap_all(self, values: &[impl AsRef<str>]) -> Value {
+        match values {
+            [only] => self.wrap(only.as_ref()),
+            several => several.iter().map(AsRef::as_ref).collect(),
+        }
     }
 
     fn wrap(self, value: impl Into<Value>) -> Value {
@@ -69,18 +78,19 @@ fn success_json(success: &ValidationSuccess, style: SingleValueStyle) -> Value {
         out.insert("proxies".into(), success.proxies.clone().into());
     }
     let mut attributes = Map::new();
-    for (name, values) in &success.attributes {
-        let value = match values.as_slice() {
-            [only] => style.wrap(only.as_str()),
-            several => Value::from(several),
-        };
-        attributes.insert(name.clone(), value);
+    for (name, values) in success.user_attributes() {
+        attributes.insert(name.clone(), style.wrap_all(values));
     }
     if let Some(facts) = &success.facts {
-        let [date, long_term, new_login] = AUTHENTICATION_ATTRIBUTES;
-        attributes.insert(date.into(), style.wrap(success.authenticated_at.as_str()));
-        attributes.insert(long_term.into(), style.wrap(facts.long_term));
-        attributes.insert(new_login.into(), style.wrap(facts.new_login));
+        attributes.insert(
+            AUTHENTICATION_DATE.into(),
+            style.wrap(success.authenticated_at.as_str()),
+        );
+        attributes.insert(LONG_TERM.into(), style.wrap(facts.long_term));
+        attributes.insert(NEW_LOGIN.into(), style.wrap(facts.new_login));
+        for (name, values) in facts.credential_attributes() {
+            attributes.insert(name.into(), style.wrap_all(&values.collect::<Vec<_>>()));
+        }
     }
     if !attributes.is_empty() {
         out.insert("attributes".into(), attributes.into());

@@ -6,12 +6,18 @@
 
 use std::fmt::Write as _;
 
-use super::xml::{AUTHENTICATION_ATTRIBUTES, escape};
-use crate::outcome::{ValidationOutcome, ValidationSuccess};
+use super::xml::escape;
+use crate::outcome::{
+    AUTHENTICATION_DATE, AuthenticationFacts, LONG_TERM, NEW_LOGIN, ValidationOutcome,
+    ValidationSuccess,
+};
 
 const ENVELOPE: &str = "http://schemas.xmlsoap.org/soap/envelope/";
 const PROTOCOL: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
 const ASSERTION: &str = "urn:oasis:names:tc:SAML:1.0:assertion";
+const PASSWORD_METHOD: &str = "urn:oasis:names:tc:SAML:1.0:am:password";
+/// Apereo CAS repeats the statement's `AuthenticationMethod` in this attribute.
+const METHOD_ATTRIBUTE: &str = "samlAuthenticationStatementAuthMethod";
 
 /// The parts of a response that do not depend on the result.
 #[derive(Debug, Clone)]
@@ -94,25 +100,45 @@ fn write_assertion(
         out,
         "</saml1:Audience></saml1:AudienceRestrictionCondition></saml1:Conditions>\
          <saml1:AuthenticationStatement AuthenticationInstant=\"{}\" \
-         AuthenticationMethod=\"urn:oasis:names:tc:SAML:1.0:am:password\">",
+         AuthenticationMethod=\"{PASSWORD_METHOD}\">",
         success.authenticated_at
     );
     write_subject(out, &success.user);
     out.push_str("</saml1:AuthenticationStatement>");
-    let long_term = success.facts.as_ref().filter(|facts| facts.long_term);
-    if long_term.is_some() || !success.attributes.is_empty() {
+    if success.facts.is_some() || !success.attributes.is_empty() {
         out.push_str("<saml1:AttributeStatement>");
         write_subject(out, &success.user);
-        for (name, values) in &success.attributes {
-            write_saml_attribute(out, name, values, params);
+        for (name, values) in success.user_attributes() {
+            if success.facts.is_none() || !name.eq_ignore_ascii_case(METHOD_ATTRIBUTE) {
+                write_saml_attribute(out, name, values.iter().map(String::as_str), params);
+            }
         }
-        if long_term.is_some() {
-            let [_, name, _] = AUTHENTICATION_ATTRIBUTES;
-            write_saml_attribute(out, name, &["true".to_owned()], params);
+        if let Some(facts) = &success.facts {
+            write_facts(out, &success.authenticated_at, facts, params);
         }
         out.push_str("</saml1:AttributeStatement>");
     }
     out.push_str("</saml1:Assertion>");
+}
+
+fn write_facts(
+    out: &mut String,
+    authenticated_at: &str,
+    facts: &AuthenticationFacts,
+    params: &Saml1ResponseParams<'_>,
+) {
+    let new_login = if facts.new_login { "true" } else { "false" };
+    write_saml_attribute(out, AUTHENTICATION_DATE, [authenticated_at], params);
+    write_saml_attribute(out, NEW_LOGIN, [new_login], params);
+    // Some clients take the presence of this attribute for a remember-me session.
+    if facts.long_term {
+        write_saml_attribute(out, LONG_TERM, ["true"], params);
+    }
+
+    for (name, values) in facts.credential_attributes() {
+        write_saml_attribute(out, name, values, params);
+    }
+    write_saml_attribute(out, METHOD_ATTRIBUTE, [PASSWORD_METHOD], params);
 }
 
 fn write_subject(out: &mut String, user: &str) {
@@ -125,10 +151,10 @@ fn write_subject(out: &mut String, user: &str) {
     );
 }
 
-fn write_saml_attribute(
+fn write_saml_attribute<'a>(
     out: &mut String,
     name: &str,
-    values: &[String],
+    values: impl IntoIterator<Item = &'a str>,
     params: &Saml1ResponseParams<'_>,
 ) {
     out.push_str("<saml1:Attribute");

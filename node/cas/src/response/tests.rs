@@ -3,6 +3,7 @@
 use super::*;
 use crate::outcome::{AuthenticationFacts, ValidationSuccess};
 use castor_audit::RefusalReason;
+use castor_services::credentials::LoginCredentials;
 use proptest::prelude::*;
 
 fn attribute(name: &str, values: &[&str]) -> (String, Vec<String>) {
@@ -22,6 +23,7 @@ fn full_success() -> ValidationOutcome {
         facts: Some(AuthenticationFacts {
             long_term: false,
             new_login: true,
+            credentials: LoginCredentials::new(&Default::default(), "staff"),
         }),
         authenticated_at: "2026-11-20T17:30:00.123Z".into(),
         pgt_iou: Some("PGTIOU-7-4dQ1kV0xAn9w3y-node1".into()),
@@ -51,6 +53,9 @@ fn xml_success_has_the_expected_format() {
       <cas:longTermAuthenticationRequestTokenUsed>false\
 </cas:longTermAuthenticationRequestTokenUsed>
       <cas:isFromNewLogin>true</cas:isFromNewLogin>
+      <cas:credentialType>UsernamePasswordCredential</cas:credentialType>
+      <cas:authenticationMethod>staff</cas:authenticationMethod>
+      <cas:successfulAuthenticationHandlers>staff</cas:successfulAuthenticationHandlers>
       <cas:mail>mlee7@example.edu</cas:mail>
       <cas:memberOf>staff</cas:memberOf>
       <cas:memberOf>R&amp;D</cas:memberOf>
@@ -63,6 +68,35 @@ fn xml_success_has_the_expected_format() {
 </cas:serviceResponse>
 ";
     assert_eq!(xml::write(&full_success()), expected);
+}
+
+#[test]
+fn user_attributes_cannot_pass_for_authentication_attributes() {
+    let mut outcome = full_success();
+    if let ValidationOutcome::Success(success) = &mut outcome {
+        let names = ["credentialType", "AuthenticationMethod", "isfromnewlogin"];
+        success.attributes = names.map(|name| attribute(name, &["forged"])).into();
+    }
+    let params = saml1::Saml1ResponseParams {
+        in_response_to: None,
+        response_id: "r",
+        assertion_id: "a",
+        issuer: "localhost",
+        audience: "https://app.example.edu/",
+        attribute_namespace: "cas",
+        issue_instant: "now",
+        not_before: "now",
+        not_after: "later",
+    };
+
+    for body in [
+        xml::write(&outcome),
+        json::write(&outcome, SingleValueStyle::List),
+        saml1::write(&outcome, &params),
+    ] {
+        assert!(body.contains("UsernamePasswordCredential"), "{body}");
+        assert!(!body.contains("forged"), "{body}");
+    }
 }
 
 #[test]
@@ -124,7 +158,9 @@ fn json_has_the_expected_format() {
         r#""proxies":["https://portal.example.edu/pgt"],"#,
         r#""attributes":{"mail":["mlee7@example.edu"],"memberOf":["staff","R&D"],"#,
         r#""authenticationDate":["2026-11-20T17:30:00.123Z"],"#,
-        r#""longTermAuthenticationRequestTokenUsed":[false],"isFromNewLogin":[true]}}}}"#,
+        r#""longTermAuthenticationRequestTokenUsed":[false],"isFromNewLogin":[true],"#,
+        r#""credentialType":["UsernamePasswordCredential"],"authenticationMethod":["staff"],"#,
+        r#""successfulAuthenticationHandlers":["staff"]}}}}"#,
     );
     assert_eq!(json::write(&full_success(), SingleValueStyle::List), lists);
     let scalars = concat!(
@@ -133,7 +169,9 @@ fn json_has_the_expected_format() {
         r#""proxies":["https://portal.example.edu/pgt"],"#,
         r#""attributes":{"mail":"mlee7@example.edu","memberOf":["staff","R&D"],"#,
         r#""authenticationDate":"2026-11-20T17:30:00.123Z","#,
-        r#""longTermAuthenticationRequestTokenUsed":false,"isFromNewLogin":true}}}}"#,
+        r#""longTermAuthenticationRequestTokenUsed":false,"isFromNewLogin":true,"#,
+        r#""credentialType":"UsernamePasswordCredential","authenticationMethod":"staff","#,
+        r#""successfulAuthenticationHandlers":"staff"}}}}"#,
     );
     assert_eq!(
         json::write(&full_success(), SingleValueStyle::Scalar),

@@ -8,17 +8,10 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use crate::outcome::{
-    AuthenticationFacts, CasFailure, ProxyOutcome, ValidationOutcome, ValidationSuccess,
+    AUTHENTICATION_DATE, AuthenticationFacts, CasFailure, LONG_TERM, NEW_LOGIN, ProxyOutcome,
+    ValidationOutcome, ValidationSuccess,
 };
 use castor_proto::text::all_bytes;
-
-/// The attributes that describe the authentication. User attributes with the same names do not
-/// override them.
-pub(super) const AUTHENTICATION_ATTRIBUTES: [&str; 3] = [
-    "authenticationDate",
-    "longTermAuthenticationRequestTokenUsed",
-    "isFromNewLogin",
-];
 
 /// Serializes the result of a validation.
 pub fn write(outcome: &ValidationOutcome) -> String {
@@ -41,7 +34,7 @@ pub fn write_proxy(outcome: &ProxyOutcome) -> String {
 }
 
 fn document(body: impl FnOnce(&mut String)) -> String {
-    let mut out = String::with_capacity(1024);
+    let mut out = String::with_capacity(1536);
     out.push_str("<cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>\n");
     body(&mut out);
     out.push_str("</cas:serviceResponse>\n");
@@ -63,10 +56,7 @@ fn write_success(out: &mut String, success: &ValidationSuccess) {
         if let Some(facts) = &success.facts {
             write_facts(out, &success.authenticated_at, facts);
         }
-        for (name, values) in &success.attributes {
-            if success.facts.is_some() && AUTHENTICATION_ATTRIBUTES.contains(&name.as_str()) {
-                continue;
-            }
+        for (name, values) in success.user_attributes() {
             let name = element_name(name);
             for value in values {
                 write_element(out, "      ", &name, value);
@@ -89,10 +79,15 @@ fn write_success(out: &mut String, success: &ValidationSuccess) {
 
 fn write_facts(out: &mut String, authenticated_at: &str, facts: &AuthenticationFacts) {
     let bool_text = |flag: bool| if flag { "true" } else { "false" };
-    let [date, long_term, new_login] = AUTHENTICATION_ATTRIBUTES;
-    write_element(out, "      ", date, authenticated_at);
-    write_element(out, "      ", long_term, bool_text(facts.long_term));
-    write_element(out, "      ", new_login, bool_text(facts.new_login));
+    write_element(out, "      ", AUTHENTICATION_DATE, authenticated_at);
+    write_element(out, "      ", LONG_TERM, bool_text(facts.long_term));
+    write_element(out, "      ", NEW_LOGIN, bool_text(facts.new_login));
+
+    for (name, values) in facts.credential_attributes() {
+        for value in values {
+            write_element(out, "      ", name, value);
+        }
+    }
 }
 
 fn write_element(out: &mut String, indent: &str, name: &str, value: &str) {

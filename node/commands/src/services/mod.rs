@@ -6,6 +6,7 @@ pub(super) mod metadata;
 mod stored;
 mod version_marker;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -18,16 +19,12 @@ use super::{CommandError, CommandResult, print, print_json};
 use castor_api::services::{ServiceList, ServiceSummary};
 use castor_config as config;
 use castor_services::definition::{DefinitionDiagnostic, DefinitionOutline, ServiceProtocol};
+use castor_services::differences::find_differences;
 use castor_services::file::{self, DefinitionFile, DefinitionLoadError, FolderScan};
 use castor_services::mistakes::find_warnings;
 use castor_util::formatting::pluralize;
 
 const MAX_PATTERN_CHARS: usize = 60;
-
-const PUBLIC_LOGOUT_NOTE: &str = "serviceId matches more than one host, so Castor sends logout requests \
-    to public IP addresses only: for a service at a private address, write a definition with the \
-    whole host, such as ^https://app\\.example\\.edu/.*, or set logoutUrl, or add its network to \
-    outbound.private_networks";
 
 /// Manages the service registry: lists, checks and stores service definitions.
 #[derive(Debug, Args)]
@@ -304,7 +301,7 @@ fn status_label(file: &DefinitionFile) -> &'static str {
         "skipped"
     } else if !report.warnings.is_empty() {
         "warnings"
-    } else if migration_note(file).is_some() {
+    } else if !migration_notes(file).is_empty() {
         "note"
     } else {
         "good"
@@ -318,12 +315,10 @@ fn protocol_label(file: &DefinitionFile) -> &'static str {
         .as_str()
 }
 
-/// Returns a note if a valid definition behaves differently than in Apereo CAS.
-fn migration_note(file: &DefinitionFile) -> Option<&'static str> {
-    let service = file.service.as_ref()?;
-    service
-        .has_unpinned_logout_host()
-        .then_some(PUBLIC_LOGOUT_NOTE)
+/// Returns a note for each way in which a valid definition behaves differently than in Apereo CAS.
+fn migration_notes(file: &DefinitionFile) -> Vec<&'static str> {
+    let service = file.service.as_deref();
+    service.map(find_differences).unwrap_or_default()
 }
 
 /// Unreadable files sort last.
@@ -342,6 +337,7 @@ fn render_text(folder: &Path, scan: &FolderScan) -> String {
         "STATUS", "PROTOCOL", "ID", "NAME", "ORDER", "PATTERN", "FILE",
     ])];
     let mut details = String::new();
+    let mut labels_by_note: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for file in in_evaluation_order(scan) {
         let label = file.path.strip_prefix(folder).unwrap_or(&file.path);
         let label = sanitize(&label.display().to_string());
@@ -358,9 +354,13 @@ fn render_text(folder: &Path, scan: &FolderScan) -> String {
         };
         details.push_str(&findings("error", &file.report.errors));
         details.push_str(&findings("warning", &file.report.warnings));
-        if let Some(note) = migration_note(file) {
-            details.push_str(&format!("note: {label}: {note}\n"));
+        for note in migration_notes(file) {
+            labels_by_note.entry(note).or_default().push(label.clone());
         }
+    }
+    // Most notes apply to many definitions.
+    for (note, labels) in labels_by_note {
+        details.push_str(&format!("note: {}: {note}\n", labels.join(", ")));
     }
     for problem in &scan.problems {
         details.push_str(&format!("error: {problem}\n"));
@@ -413,7 +413,7 @@ fn render_json(folder: &Path, scan: &FolderScan) -> Value {
             "pattern": file.outline.pattern,
             "errors": findings(&file.report.errors),
             "warnings": findings(&file.report.warnings),
-            "notes": migration_note(file).into_iter().collect::<Vec<_>>(),
+            "notes": migration_notes(file),
         })
     });
     let problems = scan.problems.iter().map(ToString::to_string);

@@ -25,6 +25,7 @@ use castor_cas::response::{plain, xml};
 use castor_proto::time::WallMs;
 use castor_services::RegisteredService;
 use castor_services::access::{AccessDecision, AccessRequest};
+use castor_services::credentials::LoginCredentials;
 use castor_services::release::ReleasedAttributes;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate;
@@ -210,7 +211,8 @@ fn render_preview(
     let released = registered.release(principal, &url.matchable());
     let outcome = match &released {
         Some(released) if access == AccessDecision::Granted => {
-            success_outcome(released, access_request.now)
+            let credentials = LoginCredentials::new(&principal.login, handler);
+            success_outcome(released, credentials, access_request.now)
         }
         Some(_) => ValidationOutcome::unauthorized(RefusalReason::AccessRefused),
         None => ValidationOutcome::unauthorized(RefusalReason::NoUserName),
@@ -245,10 +247,15 @@ fn render_preview(
 }
 
 /// Builds the outcome of a validation that directly follows a login.
-fn success_outcome(released: &ReleasedAttributes, now: WallMs) -> ValidationOutcome {
+fn success_outcome(
+    released: &ReleasedAttributes,
+    credentials: LoginCredentials,
+    now: WallMs,
+) -> ValidationOutcome {
     let facts = released.authentication.then_some(AuthenticationFacts {
         long_term: false,
         new_login: true,
+        credentials,
     });
     ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: released.user.clone(),

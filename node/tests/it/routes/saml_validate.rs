@@ -76,7 +76,7 @@ async fn ticket_is_accepted_once_and_releases_allowed_attributes() {
 }
 
 #[tokio::test]
-async fn attribute_statement_is_omitted_if_empty() {
+async fn service_without_a_policy_receives_only_authentication_attributes() {
     let cluster = TestCluster::single_node().await;
     let mut browser = Browser::new();
     let path = "/cas/login?service=https://payroll.example.edu/x";
@@ -89,7 +89,8 @@ async fn attribute_statement_is_omitted_if_empty() {
         "{}",
         response.body
     );
-    assert!(!response.body.contains("AttributeStatement"));
+    assert!(response.body.contains(">UsernamePasswordCredential<"));
+    assert!(!response.body.contains("casuser@example.edu"));
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
 use castor_services::access::AccessDecision;
+use castor_services::credentials::LoginCredentials;
 use castor_services::dry_run::describe_denial;
 use castor_services::participation::{SessionFacts, SsoParticipation};
 use castor_services::user_view::UserView;
@@ -66,6 +67,11 @@ impl Authorized<'_> {
     /// Returns whether this is a remember-me session.
     pub fn is_remembered(&self) -> bool {
         self.session.tgt.remember_me
+    }
+
+    /// Returns the credentials with which the user logged in.
+    pub fn credentials(&self) -> LoginCredentials {
+        LoginCredentials::new(&self.session.tgt.principal.login, &self.session.tgt.handler)
     }
 
     pub(super) fn session(&self) -> &Session {
