@@ -178,7 +178,9 @@ async fn postgresql_rows_keep_their_names_and_values() {
          INSERT INTO student VALUES (42, '{{noop}}word', '{{\"a\":\"\\u0000\"}}', 'a', '{{b,NULL,c}}', '{{1.50}}', 'd ');\n\
          ALTER DATABASE postgres SET timezone = 'Europe/Berlin';\nALTER DATABASE postgres SET datestyle = 'ISO, DMY';\n\
          ALTER ROLE {USER} IN DATABASE postgres SET timezone = 'Asia/Shanghai';\n\
-         ALTER SYSTEM SET timezone = 'Asia/Tokyo';\nALTER SYSTEM SET log_timezone = 'Asia/Tokyo';\n\
+         ALTER SYSTEM SET timezone = 'Asia/Tokyo';\nALTER SYSTEM SET log_timezone = 'UTC';\nALTER SYSTEM SET datestyle = 'German';\n\
+         CREATE ROLE by_password LOGIN CONNECTION LIMIT 1 PASSWORD 'pass''word';\n\
+         SET password_encryption = md5;\nCREATE ROLE by_md5 LOGIN PASSWORD 'pass''word';\n\
          CREATE DATABASE latin ENCODING LATIN1 LOCALE 'C' TEMPLATE template0;\n"
     ));
     let url = format!("postgresql://{USER}@localhost:{}/postgres", database.port);
@@ -216,13 +218,29 @@ async fn postgresql_rows_keep_their_names_and_values() {
     server.url = server.url.replace("/postgres", "/latin");
     assert_eq!(
         server.query_attributes(session, "ada").await,
-        "day=2024-01-02 zone=Asia/Tokyo"
+        "day=2024-02-01 zone=Asia/Tokyo"
     );
+    let ended = "SELECT (now() AT TIME ZONE 'Asia/Tokyo') - interval '1 hour' < now() AS ended WHERE {user} = 'ada'";
+    assert_eq!(server.query_attributes(ended, "ada").await, "ended=true");
     assert_eq!(server.log_in(session, "", "李").await, "unknown_user");
     server.url += "?options=-cTimeZone%3DAsia/Dubai";
     assert_eq!(
         server.query_attributes(session, "ada").await,
-        "day=2024-01-02 zone=Asia/Dubai"
+        "day=2024-02-01 zone=Asia/Dubai"
+    );
+
+    for role in ["by_md5", "by_password"] {
+        let port = server.database.port;
+        server.url = format!("postgresql://{role}@localhost:{port}/latin");
+        let result = server.query_attributes(session, "ada").await;
+        assert_eq!(result, "day=2024-02-01 zone=Asia/Tokyo", "{role}");
+    }
+
+    let (_pooler, port) = server.database.start_pgbouncer();
+    server.url = format!("postgresql://{USER}@localhost:{port}/postgres");
+    assert_eq!(
+        server.query_attributes(session, "ada").await,
+        "day=2024-02-01 zone=Asia/Shanghai"
     );
 }
 

@@ -33,7 +33,8 @@ impl TestDatabase {
         self.folder.path().join("password")
     }
 
-    /// Starts PostgreSQL with these tables, which every account may read.
+    /// Starts PostgreSQL with these tables, which every account may read. The roles `by_md5` and
+    /// `by_password` authenticate with those methods, and all others with SCRAM.
     pub(crate) fn postgres(sql: &str) -> Self {
         let (folder, [port]) = (create_tls_folder(), free_ports());
         let mut versions: Vec<PathBuf> = fs::read_dir("/usr/lib/postgresql")
@@ -52,13 +53,11 @@ impl TestDatabase {
             assert_success(chown.expect("run chown"));
         }
         let mut init = pg_command("initdb");
-        init.args([
-            "--username=root",
-            "--auth-local=trust",
-            "--auth-host=scram-sha-256",
-            "-D",
-        ]);
+        init.args(["--username=root", "-D"]);
         assert_success(init.arg(&data).output().expect("run initdb"));
+        let rules = "local all all trust\nhost all by_md5 all md5\nhost all by_password all password\n\
+                     host all all all scram-sha-256\n";
+        fs::write(data.join("pg_hba.conf"), rules).expect("write a file");
         let quoted = PASSWORD.replace('\'', "''");
         let script = format!(
             "CREATE ROLE {USER} LOGIN PASSWORD '{quoted}';\n{sql}\

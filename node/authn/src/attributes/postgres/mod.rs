@@ -3,6 +3,9 @@
 //! A pooler such as PgBouncer may run each transaction on a different server connection. All
 //! settings are therefore transaction-local, and prepared statements are unnamed.
 
+mod authentication;
+mod defaults;
+
 use std::time::Duration;
 
 use serde_json::Value;
@@ -16,19 +19,7 @@ use super::Attributes;
 use super::columns::ColumnSelection;
 use super::database::MAX_ROWS;
 use super::errors::{SqlQueryError, is_data_error};
-
-/// Returns commands that restore the settings which the driver overrides: from the URL's options in `$1`, the role or the
-/// database. The override hides the server's own `timezone`, so `log_timezone` stands in for it; `initdb` sets both alike.
-const RESTORE_SETTINGS: &str = r"
-    SELECT format('SET LOCAL %s = %L', name, coalesce(
-        substring($1 FROM '(?i)(?:-c *|--)' || name || '=(\S+)'),
-        (SELECT split_part(entry, '=', 2) FROM pg_db_role_setting, unnest(setconfig) AS entry
-         WHERE entry ILIKE name || '=%'
-           AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user))
-           AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-         ORDER BY setrole DESC, setdatabase DESC LIMIT 1),
-        current_setting(fallback)))
-    FROM (VALUES ('timezone', 'log_timezone'), ('datestyle', 'datestyle')) AS setting(name, fallback)";
+use defaults::SessionDefaults;
 
 /// A connection and the settings of its transactions.
 #[derive(Debug)]
@@ -39,27 +30,27 @@ pub(super) struct PostgresSession {
 }
 
 impl PostgresSession {
-    /// Connects, and sets a server-side query timeout.
+    /// Connects, sets a server-side query timeout, and restores the settings that the driver
+    /// overrides.
     pub(super) async fn connect(
         options: &PgConnectOptions,
         timeout: Duration,
     ) -> Result<Self, sqlx::Error> {
-        let mut session = Self {
-            connection: options.connect().await?,
-            begin_sql: format!(
-                "BEGIN; SET LOCAL statement_timeout = {}",
-                timeout.as_millis()
-            ),
-        };
-        session.begin().await?;
-        for row in session
-            .run(RESTORE_SETTINGS, &[options.get_options()])
-            .await?
-        {
-            session.begin_sql.extend(["; ", row.try_get::<&str, _>(0)?]);
-        }
-        session.connection.execute("COMMIT").await?;
-        Ok(session)
+        let defaults = SessionDefaults::fetch(options).await;
+        // If both attempts fail, the driver's error is the more precise one.
+        let connection = options.connect().await?;
+        let defaults = defaults?;
+
+        let begin_sql = format!(
+            "BEGIN; SET LOCAL statement_timeout = {}; SET LOCAL timezone = {}; SET LOCAL datestyle = {}",
+            timeout.as_millis(),
+            quote_literal(&defaults.time_zone),
+            quote_literal(&defaults.date_style),
+        );
+        Ok(Self {
+            connection,
+            begin_sql,
+        })
     }
 
     pub(super) async fn ping(&mut self) -> Result<(), sqlx::Error> {
@@ -162,6 +153,10 @@ impl PostgresSession {
         }
         query.fetch_all(&mut self.connection).await
     }
+}
+
+fn quote_literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 
 /// Selects two fields for a column: its value as JSON, and whether its type pads values.
