@@ -23,6 +23,42 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const CLASSES_WRITTEN_AS_STRING: [&str; 17] = [
+    "java.net.URI",
+    "java.net.URL",
+    "java.sql.Date",
+    "java.sql.Time",
+    "java.sql.Timestamp",
+    "java.time.Duration",
+    "java.time.Instant",
+    "java.time.LocalDate",
+    "java.time.LocalDateTime",
+    "java.time.LocalTime",
+    "java.time.OffsetDateTime",
+    "java.time.Period",
+    "java.time.ZoneId",
+    "java.time.ZonedDateTime",
+    "java.util.Date",
+    "java.util.Locale",
+    "java.util.UUID",
+];
+const CLASSES_WRITTEN_AS_NUMBER: [&str; 15] = [
+    "java.lang.Byte",
+    "java.lang.Double",
+    "java.lang.Float",
+    "java.lang.Integer",
+    "java.lang.Long",
+    "java.lang.Short",
+    "java.math.BigDecimal",
+    "java.math.BigInteger",
+    "java.sql.Date",
+    "java.sql.Timestamp",
+    "java.time.Duration",
+    "java.time.Instant",
+    "java.time.OffsetDateTime",
+    "java.time.ZonedDateTime",
+    "java.util.Date",
+];
 
 /// The handler of `authn.rest`.
 #[derive(Debug)]
@@ -188,14 +224,53 @@ pub(crate) fn parse_values(values: &Value) -> Option<Vec<String>> {
 /// Strips the Java type from a value. Jackson writes a list as `["java.util.ArrayList", [...]]`.
 fn without_java_type(value: &Value) -> &Value {
     match value.as_array().map(Vec::as_slice) {
-        Some([Value::String(class), inner]) if class.starts_with("java.") => inner,
+        Some([Value::String(class), inner]) if is_java_type_of(class, inner) => inner,
         _ => value,
+    }
+}
+
+/// Returns whether Jackson would write `value` with the type `class`. Two strings are usually a list
+/// of two values, so only the few classes that are written as a string count there.
+fn is_java_type_of(class: &str, value: &Value) -> bool {
+    match value {
+        Value::String(_) => CLASSES_WRITTEN_AS_STRING.contains(&class),
+        Value::Number(_) => CLASSES_WRITTEN_AS_NUMBER.contains(&class),
+        Value::Array(_) | Value::Object(_) => class.starts_with("java."),
+        Value::Bool(_) | Value::Null => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn value_that_resembles_a_java_type_is_kept() {
+        for (json, expected) in [
+            (
+                r#"["java.developers", "staff"]"#,
+                &["java.developers", "staff"][..],
+            ),
+            (
+                r#"["java.util.fans", "staff"]"#,
+                &["java.util.fans", "staff"],
+            ),
+            (
+                r#"["java.util.List", "staff"]"#,
+                &["java.util.List", "staff"],
+            ),
+            (r#"["java.developers", 7]"#, &["java.developers", "7"]),
+            (
+                r#"["java.util.List", ["java.developers", "staff"]]"#,
+                &["java.developers", "staff"],
+            ),
+            (r#"["java.util.List", [["java.lang.Long", 7]]]"#, &["7"]),
+            (r#"["java.time.LocalDate", "2024-02-29"]"#, &["2024-02-29"]),
+        ] {
+            let values = parse_values(&serde_json::from_str(json).unwrap());
+            assert_eq!(values.unwrap(), expected, "{json}");
+        }
+    }
 
     #[test]
     fn user_is_parsed_with_and_without_java_types() {
