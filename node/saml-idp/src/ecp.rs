@@ -127,6 +127,11 @@ impl SamlResponder {
                 }
                 ApiLoginError::Unavailable => unavailable(),
                 ApiLoginError::Overloaded => EcpError::Overloaded,
+                ApiLoginError::MayBeResent => EcpError::Fault(
+                    StatusCode::PRECONDITION_REQUIRED,
+                    "a request with a password must not have the header Castor-May-Resend"
+                        .to_owned(),
+                ),
             })?;
         let authorized = async {
             let authorized = login

@@ -1,11 +1,13 @@
 //! Tests account sources: PostgreSQL and MariaDB with hashes from PHP and Spring Security, and a
 //! REST service in PHP.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::proxies::start_haproxy;
 use crate::support::client::{UserAgent, login_url, validate_url};
 use crate::support::database::{TestDatabase, USER};
 use crate::support::demo::{DemoCluster, castor};
@@ -25,11 +27,13 @@ const SPRING_HASH: &str =
     "{scrypt}$80801$ZQi0hnYSXiz+60iLL1czXw==$ysLYj7QniGcHkkJieoXHWq0F9faD+yH3RPTMKVP1qLc=";
 const REST_SERVICE: &str = r#"<?php
 $name = $_SERVER["PHP_AUTH_USER"];
+file_put_contents("calls", "$name\n", FILE_APPEND);
 $status = ["grace" => 200, "locked" => 423, "broken" => 500, "large" => 200][$name] ?? 404;
 if ($_SERVER["REQUEST_METHOD"] != "POST" || $status == 200 && $_SERVER["PHP_AUTH_PW"] != "pässword") $status = 401;
 http_response_code($status);
 $unit = $name == "large" ? str_repeat("x", 10 << 20) : "Navy";
-echo json_encode(["id" => $name, "attributes" => ["unit" => ["java.util.List", [$unit]]]]);
+echo json_encode(["id" => $name, "attributes" => ["unit" => ["java.util.List", [$unit]],
+  "memberOf" => ["java.developers", "staff"]]]);
 "#;
 
 fn php_hash(algorithm: &str) -> String {
@@ -62,6 +66,8 @@ fn start(settings: &str) -> (DemoCluster, tempfile::TempDir) {
         settings,
         "--set",
         "authn.throttle.enabled=false",
+        "--set",
+        "http.rest=true",
     ]);
     (demo, services)
 }
@@ -304,6 +310,36 @@ fn columns_are_read_as_text_and_missing_one_is_reported() {
     );
 }
 
+/// `calls` is the file in which the REST service writes a line for each request.
+fn check_password_is_sent_once(demo: &DemoCluster, front: &str, calls: &Path) {
+    let post = |url: &str, name: &str, expected: u16| {
+        let fields = [
+            ("username", name),
+            ("password", PASSWORD),
+            ("service", APP),
+            ("renew", "true"),
+        ];
+        let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        std::fs::write(calls, "").expect("write a file");
+        let response = demo.client().post(url, &fields);
+
+        assert_eq!(response.status, expected, "{url}: {response:?}");
+        let calls = std::fs::read_to_string(calls).expect("read a file");
+        assert_eq!(calls, format!("{name}\n"), "{url}");
+        response
+    };
+
+    let tickets = format!("{front}/v1/tickets");
+    let created = post(&tickets, "grace", 201);
+    let (_, id) = created.header("location").rsplit_once('/').expect("a URL");
+    let session = format!("{tickets}/{id}");
+    post(&session, "grace", 200);
+
+    for url in [&session, &tickets, &format!("{front}/v1/users")] {
+        post(url, "broken", 503);
+    }
+}
+
 #[test]
 fn rest_source_checks_passwords_and_outage_keeps_sessions() {
     let (folder, [port]) = (tempfile::tempdir().expect("create a folder"), free_ports());
@@ -319,6 +355,14 @@ fn rest_source_checks_passwords_and_outage_keeps_sessions() {
         (&received["user"], &received["attributes"]["unit"]),
         (&json!("grace"), &json!(["Navy"]))
     );
+    assert_eq!(
+        received["attributes"]["memberOf"],
+        json!(["java.developers", "staff"])
+    );
+    let (_haproxy, haproxy_url) = start_haproxy(&demo);
+    for front in [&demo.cluster.front, &haproxy_url] {
+        check_password_is_sent_once(&demo, front, &folder.path().join("calls"));
+    }
     for (name, password, expected) in [
         ("grace", "wrong", 401),
         ("grace:päss", "word", 401),

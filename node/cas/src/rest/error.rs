@@ -90,6 +90,12 @@ fn refuse_login(context: &RequestContext<'_>, error: ApiLoginError) -> Response 
         ApiLoginError::CodeThrottled(seconds) => respond_locked("too many wrong codes", seconds),
         ApiLoginError::Unavailable => unavailable(context),
         ApiLoginError::Overloaded => overload::shed_text(),
+        ApiLoginError::MayBeResent => respond(
+            context,
+            StatusCode::PRECONDITION_REQUIRED,
+            TEXT,
+            "a request with a password must not have the header Castor-May-Resend".to_owned(),
+        ),
     }
 }
 

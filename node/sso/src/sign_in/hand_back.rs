@@ -4,8 +4,12 @@
 //! The proxy specifies the status in the `Castor-Hand-Back` header, and omits the header in its
 //! last attempt. A client that forges the header only affects its own response.
 //!
-//! Another node may reach a hook or a password source that this one cannot. The proxy may return to
+//! Another node may reach a hook or an account source that this one cannot. The proxy may return to
 //! a node several times, so a node remembers the failure and does not repeat the call.
+//!
+//! A password must be checked only once, but the proxy cannot see whether a request body has one.
+//! With `Castor-May-Resend`, it indicates that it may repeat the request, and that it will send it
+//! to exactly one node after status 428.
 //!
 //! With `Castor-Defer`, the proxy indicates that its timeout is too short for the hook, and that it
 //! will repeat the request with a longer one after status 425.
@@ -23,6 +27,7 @@ use castor_util::boxed;
 
 const HAND_BACK_HEADER: &str = "castor-hand-back";
 pub(super) const DEFER_HEADER: &str = "castor-defer";
+pub(super) const MAY_RESEND_HEADER: &str = "castor-may-resend";
 /// How long a node remembers what happened to a request.
 const NOTE_TTL: Duration = Duration::from_secs(30);
 const MAX_NOTES: u64 = 10_000;

@@ -18,6 +18,7 @@ use super::{
 use crate::factors::{CodePurpose, CodeVerification, RecordOwnership};
 use crate::sign_in::credentials::{CredentialResult, verify_credentials};
 use crate::sign_in::factor_mail::notify_code_result;
+use crate::sign_in::hand_back::MAY_RESEND_HEADER;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
 use castor_audit::{AuditAction, RefusalDetails};
@@ -56,6 +57,9 @@ pub enum ApiLoginError {
     Unavailable,
     /// The password check was shed.
     Overloaded,
+    /// The password was not checked, because the proxy may send the request to further nodes.
+    /// Respond with status 428, which makes the proxy send it once.
+    MayBeResent,
 }
 
 /// An authenticated API client.
@@ -92,6 +96,10 @@ pub async fn authenticate_api_client<'a>(
         code,
         service,
     } = credentials;
+    if context.headers.contains_key(MAY_RESEND_HEADER) {
+        return Err(ApiLoginError::MayBeResent);
+    }
+
     // Ask the proxy for a longer timeout first, so that the retry does not check the password a
     // second time.
     if defer_for_hook(context).await {
