@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Separates the operator from the imported file or folder in the author of a version.
+pub const SOURCE_SEPARATOR: &str = ", from ";
+
 /// `GET /admin/v1/documents/{kind}`: all documents that are not deleted.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

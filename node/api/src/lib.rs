@@ -21,6 +21,7 @@ pub mod missing;
 pub mod oidc;
 pub mod refusals;
 pub mod saml;
+pub mod selector;
 pub mod services;
 pub mod sessions;
 pub mod settings;

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::selector::Selector;
+
 /// The response of `GET /admin/v1/oidc`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,10 +37,9 @@ pub struct NewOidcKey {
 }
 
 /// The body of a request about one key.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct OidcKeyRequest {
-    pub kid: String,
+    pub kid: Selector,
 }
 
 /// The response of `GET /admin/v1/oidc/provider`.

@@ -201,6 +201,9 @@ impl AdminClient {
         if code != StatusCode::OK {
             let failure: ErrorResponse = parse_response(&json).unwrap_or_default();
             match failure.error {
+                Some(message) if code == StatusCode::NOT_FOUND => {
+                    return Err(NotFoundError(message).into());
+                }
                 Some(message) => bail!("{message}"),
                 None if code == StatusCode::NOT_FOUND => return Err(UnsupportedByNodeError.into()),
                 None => bail!("{code}: {}", String::from_utf8_lossy(&body).trim()),
@@ -215,6 +218,11 @@ pub(super) fn parse_response<'a, T: Deserialize<'a>>(response: &'a Value) -> any
     T::deserialize(response)
         .context("that node runs another release: use the `castor` binary of that node")
 }
+
+/// The node has nothing with the requested name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct NotFoundError(String);
 
 /// The node runs a release that predates this command.
 #[derive(Debug, thiserror::Error)]

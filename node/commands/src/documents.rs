@@ -7,7 +7,10 @@ use std::ops::Deref;
 use anyhow::{Context as _, anyhow};
 use serde_json::{Map, Value};
 
-use super::client::{AdminClient, UnsupportedByNodeError, parse_response};
+use super::client::{
+    AdminClient, NotFoundError, UnsupportedByNodeError, encode_form, parse_response,
+};
+use super::reversal::ImportSource;
 use super::table::{format_table, sanitize};
 use super::{CommandResult, print, print_json, print_stderr};
 use castor_api::documents::{
@@ -117,6 +120,23 @@ pub(super) fn fetch_versions(
     parse_versions(parse_response::<DocumentHistory<Value>>(&response)?.versions)
 }
 
+/// Like [`fetch_versions`], but returns no versions for a document that has never existed.
+pub(super) fn fetch_history(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+) -> anyhow::Result<Vec<FetchedVersion>> {
+    match fetch_versions(client, kind, key) {
+        Err(error) if error.is::<NotFoundError>() => Ok(Vec::new()),
+        result => result,
+    }
+}
+
+/// Returns the precondition under which a change fails if the document is no longer at `seen`.
+pub(super) fn expect_version(seen: Option<&FetchedVersion>) -> Option<String> {
+    Some(seen.map_or("none", |seen| &seen.version).to_owned())
+}
+
 /// Returns the newest version, which may be a deletion.
 pub(super) fn fetch_latest(
     client: &AdminClient,
@@ -179,10 +199,16 @@ pub(super) fn apply_changes(
     client: &AdminClient,
     kind: DocumentCollection,
     changes: &[DocumentChangeRequest],
+    source: Option<&ImportSource>,
     json: bool,
 ) -> CommandResult {
-    let response = client.post_json(&format!("/admin/v1/documents/{}", kind.path), &changes)?;
+    let query = encode_form(&[("source", source.map(ImportSource::to_text))]);
+    let response = client.post_json(
+        &format!("/admin/v1/documents/{}?{query}", kind.path),
+        &changes,
+    )?;
     let result: DocumentsChanged = parse_response(&response)?;
+
     let changed = result.changed.len();
     let unchanged = result.requested.saturating_sub(changed);
     let mut summary = pluralize(changed, kind.singular, kind.plural) + " changed";
@@ -288,7 +314,7 @@ pub(super) fn restore(
         content: with_secrets.as_ref().or(target.content.as_ref()).cloned(),
         expected_version: versions.first().map(|latest| latest.version.clone()),
     };
-    apply_changes(client, kind, &[change], json)?;
+    apply_changes(client, kind, &[change], None, json)?;
     if with_secrets.is_some() {
         print_stderr(
             "kept the latest client secret, because the earlier one may have been revoked",

@@ -6,6 +6,7 @@ use super::client::{AdminClient, CommonArgs, NodeArgs, encode_form, parse_respon
 use super::table::{self, Column, cell};
 use super::{CommandResult, print, print_json, print_verbatim};
 use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
+use castor_api::selector::Selector;
 use castor_util::formatting::pluralize;
 
 /// Shows the cluster key ring, and rotates its keys on all nodes without downtime.
@@ -49,7 +50,7 @@ enum KeysCommand {
     Remove {
         /// Key id, as shown by `castor keys list`.
         #[arg(value_name = "KEY")]
-        id: String,
+        id: Selector,
         /// Removes the key even if sessions still need it.
         #[arg(long)]
         force: bool,
@@ -115,7 +116,10 @@ pub(super) fn run(args: &KeysArgs) -> CommandResult {
             "all nodes now use the key",
         ),
         KeysCommand::Remove { id, force, common } => {
-            let form = encode_form(&[("id", Some(id.clone())), ("force", Some(force.to_string()))]);
+            let form = encode_form(&[
+                ("id", Some(id.to_string())),
+                ("force", Some(force.to_string())),
+            ]);
             change(common, "/admin/v1/keys/remove", form, "removed the key")
         }
         KeysCommand::Export { node } => {

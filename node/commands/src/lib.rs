@@ -32,6 +32,7 @@ mod preview;
 #[cfg(test)]
 mod reference;
 mod renewal;
+mod reversal;
 pub mod saml;
 mod services;
 mod sessions;

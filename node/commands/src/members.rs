@@ -6,6 +6,7 @@ use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::members::{BanResponse, MemberList};
+use castor_api::selector::Selector;
 use castor_api::status::{MemberStatus, node_sort_key};
 use castor_proto::ids::NodeName;
 
@@ -38,7 +39,7 @@ enum MembersCommand {
     Remove {
         /// Node name, as shown by `castor members list`.
         #[arg(value_name = "NODE")]
-        name: String,
+        name: Selector,
         #[command(flatten)]
         node: NodeArgs,
         /// Prints JSON.
@@ -57,7 +58,7 @@ enum MembersCommand {
     Ban {
         /// Node name.
         #[arg(value_name = "NODE")]
-        name: String,
+        name: Selector,
         #[command(flatten)]
         node: NodeArgs,
         /// Prints JSON.
@@ -69,7 +70,7 @@ enum MembersCommand {
     Unban {
         /// Node name.
         #[arg(value_name = "NODE")]
-        name: String,
+        name: Selector,
         #[command(flatten)]
         node: NodeArgs,
         /// Prints JSON.

@@ -33,6 +33,25 @@ pub(super) struct DocumentDiff {
     pub(super) skip_reason: Option<&'static str>,
 }
 
+/// The reasons for which an import needs confirmation.
+#[derive(Debug, Default)]
+pub(super) struct ImportWarnings {
+    /// A line for each definition that a different one would replace.
+    pub(super) replacements: Vec<String>,
+    /// A line for each earlier change that would be undone.
+    pub(super) reversals: Vec<String>,
+}
+
+impl ImportWarnings {
+    pub(super) fn to_lines(&self) -> Vec<String> {
+        let mut lines = [self.replacements.as_slice(), &self.reversals].concat();
+        if !self.reversals.is_empty() {
+            lines.push("to keep these changes, make them in your files too".to_owned());
+        }
+        lines
+    }
+}
+
 impl DocumentDiff {
     pub(super) fn from_previews(
         previews: Vec<PlannedChange>,
@@ -173,6 +192,14 @@ pub(super) fn confirm(lines: &[String], yes: bool) -> Result<(), CommandError> {
     } else {
         Err(anyhow!("nothing was changed").into())
     }
+}
+
+/// Like `confirm`, but with `--yes` it still prints the changes of others that are undone.
+pub(super) fn confirm_import(warnings: &ImportWarnings, yes: bool) -> Result<(), CommandError> {
+    if yes {
+        print_stderr(&warnings.reversals.join("\n"));
+    }
+    confirm(&warnings.to_lines(), yes)
 }
 
 /// Like `confirm`, but returns false if the operator declines.

@@ -1,6 +1,8 @@
 //! `castor sessions list|show|end`.
 
+use std::error::Error;
 use std::path::Path;
+use std::str::FromStr;
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
@@ -9,6 +11,7 @@ use serde_json::Value;
 use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell, sanitize};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::selector::Selector;
 use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
 use castor_api::status::NodeStatus;
 use castor_config::ConfigDuration;
@@ -31,7 +34,7 @@ enum SessionsCommand {
         castor sessions list --service https://reports.example.org/ --address 192.0.2.7")]
     List {
         #[command(flatten)]
-        filter: SessionFilterArgs,
+        filter: SessionFilterArgs<String>,
         /// Maximum number of results, up to 10000.
         #[arg(long, default_value_t = 100)]
         limit: usize,
@@ -64,9 +67,9 @@ enum SessionsCommand {
     End {
         /// Handle of one session, as shown by `castor sessions list`.
         #[arg(conflicts_with_all = ["user", "service", "address", "older_than"])]
-        handle: Option<String>,
+        handle: Option<Selector>,
         #[command(flatten)]
-        filter: SessionFilterArgs,
+        filter: SessionFilterArgs<Selector>,
         #[command(flatten)]
         node: NodeArgs,
         /// Prints JSON.
@@ -75,18 +78,29 @@ enum SessionsCommand {
     },
 }
 
+/// The type of a filter's value: [`String`] in a search, and [`Selector`] in a command that changes
+/// what it selects.
+pub(super) trait FilterText:
+    FromStr<Err: Error + Send + Sync + 'static> + Into<String> + Clone + Send + Sync + 'static
+{
+}
+
+impl FilterText for String {}
+
+impl FilterText for Selector {}
+
 /// Session filters. A session must match all of them.
 #[derive(Clone, Debug, Args)]
-struct SessionFilterArgs {
+struct SessionFilterArgs<T: FilterText> {
     /// User name.
     #[arg(long)]
-    user: Option<String>,
+    user: Option<T>,
     /// Part of the URL of a visited service.
     #[arg(long)]
-    service: Option<String>,
+    service: Option<T>,
     /// IP address of the browser at login.
     #[arg(long)]
-    address: Option<String>,
+    address: Option<T>,
     /// Minimum time since login: seconds, or a duration such as 90m, 2h or 7d.
     #[arg(long, value_name = "AGE", value_parser = parse_age_secs)]
     older_than: Option<u64>,
@@ -103,12 +117,12 @@ pub(super) fn parse_age_secs(text: &str) -> anyhow::Result<u64> {
         .map_err(|_| anyhow!("expected seconds, or a duration such as 90m, 2h or 7d"))
 }
 
-impl SessionFilterArgs {
+impl<T: FilterText> SessionFilterArgs<T> {
     fn query_pairs(&self) -> Vec<(&'static str, Option<String>)> {
         vec![
-            ("user", self.user.clone()),
-            ("service", self.service.clone()),
-            ("address", self.address.clone()),
+            ("user", self.user.clone().map(Into::into)),
+            ("service", self.service.clone().map(Into::into)),
+            ("address", self.address.clone().map(Into::into)),
             ("older_than", self.older_than.map(|age| age.to_string())),
         ]
     }
@@ -206,13 +220,13 @@ fn format_item(value: &Value) -> String {
 }
 
 fn end_sessions(
-    handle: Option<&String>,
-    filter: &SessionFilterArgs,
+    handle: Option<&Selector>,
+    filter: &SessionFilterArgs<Selector>,
     node: &NodeArgs,
     json: bool,
 ) -> CommandResult {
     let mut pairs = filter.query_pairs();
-    pairs.push(("handle", handle.cloned()));
+    pairs.push(("handle", handle.map(Selector::to_string)));
     if pairs.iter().all(|(_, value)| value.is_none()) {
         return Err(CommandError::Usage(
             "no sessions selected; pass a handle, --user, --service, --address or --older-than"

@@ -1,6 +1,5 @@
 //! `castor settings`: manages cluster-wide settings.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
@@ -9,9 +8,12 @@ use serde_json::{Map, Value, json};
 
 use super::client::{AdminClient, CommonArgs, NodeArgs};
 use super::documents::{self, DocumentCollection};
+use super::preview::{self, ImportWarnings};
+use super::reversal::{ImportSource, ImportedDocument};
 use super::table::{format_table, sanitize};
 use super::{CommandError, CommandResult, print, print_json};
 use castor_api::documents::DocumentChangeRequest;
+use castor_api::selector::{BlankSelectorError, Selector};
 use castor_config::cluster_settings::{self, input_to_toml};
 use castor_config::source::read_bounded;
 use castor_config::{display_name, stored_key};
@@ -44,7 +46,7 @@ enum SettingsCommand {
     Get {
         /// Name of the setting, as in the configuration file.
         #[arg(value_parser = parse_key)]
-        key: String,
+        key: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -58,7 +60,7 @@ enum SettingsCommand {
     Set {
         /// Name of the setting, as in the configuration file.
         #[arg(value_parser = parse_key)]
-        key: String,
+        key: Selector,
         /// The value, in the same format as for `--set`.
         value: String,
         #[command(flatten)]
@@ -69,7 +71,7 @@ enum SettingsCommand {
     Unset {
         /// Name of the setting, as in the configuration file.
         #[arg(value_parser = parse_key)]
-        key: String,
+        key: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -78,7 +80,7 @@ enum SettingsCommand {
     History {
         /// Name of the setting, as in the configuration file.
         #[arg(value_parser = parse_key)]
-        key: String,
+        key: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -89,9 +91,9 @@ enum SettingsCommand {
     Restore {
         /// Name of the setting, as in the configuration file.
         #[arg(value_parser = parse_key)]
-        key: String,
+        key: Selector,
         /// Version, as shown by `castor settings history`.
-        version: String,
+        version: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -103,10 +105,15 @@ enum SettingsCommand {
     },
     /// Applies all settings from a file written by `castor settings export`. Other settings are not
     /// changed.
-    #[command(after_help = "Example:\n  castor settings import settings.json")]
+    #[command(after_help = "Example:\n  castor settings import settings.json\n\n\
+        The command asks for confirmation before it undoes a change to a setting about access, such as \
+        MFA, that was not made from the same file; without a terminal, pass --yes.")]
     Import {
         /// File to import.
         file: PathBuf,
+        /// Overwrites other operators' changes without asking for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -138,12 +145,12 @@ pub(super) fn run(args: &SettingsArgs) -> CommandResult {
             let pairs = pairs.map(|setting| (setting.key.clone(), json!(setting.content)));
             print_json(&Value::Object(pairs.collect()))
         }
-        SettingsCommand::Import { file, common } => import(file, common),
+        SettingsCommand::Import { file, yes, common } => import(file, *yes, common),
     }
 }
 
-fn parse_key(name: &str) -> Result<String, Infallible> {
-    Ok(stored_key(name).to_owned())
+fn parse_key(name: &str) -> Result<Selector, BlankSelectorError> {
+    stored_key(name).parse()
 }
 
 fn list(common: &CommonArgs) -> CommandResult {
@@ -220,6 +227,7 @@ fn set(key: &str, value: &str, common: &CommonArgs) -> CommandResult {
         &AdminClient::new(&common.node)?,
         SETTINGS,
         &[change],
+        None,
         common.json,
     )
 }
@@ -230,11 +238,12 @@ fn unset(key: &str, common: &CommonArgs) -> CommandResult {
         &client_for_setting(key, common)?,
         SETTINGS,
         &[change],
+        None,
         common.json,
     )
 }
 
-fn import(file: &Path, common: &CommonArgs) -> CommandResult {
+fn import(file: &Path, yes: bool, common: &CommonArgs) -> CommandResult {
     let text = read_bounded(file).with_context(|| format!("cannot read {}", file.display()))?;
     let parse_error = |error: serde_json::Error| {
         let file = file.display();
@@ -247,11 +256,25 @@ fn import(file: &Path, common: &CommonArgs) -> CommandResult {
         let content = serde_json::from_value(value).map_err(parse_error)?;
         Ok(new_change(stored_key(&key), content))
     });
-    let changes = changes.collect::<Result<Vec<DocumentChangeRequest>, CommandError>>()?;
-    documents::apply_changes(
-        &AdminClient::new(&common.node)?,
-        SETTINGS,
-        &changes,
-        common.json,
-    )
+    let mut changes = changes.collect::<Result<Vec<DocumentChangeRequest>, CommandError>>()?;
+
+    let client = AdminClient::new(&common.node)?;
+    let source = ImportSource::new(file);
+    let mut warnings = ImportWarnings::default();
+    // The node reports a blank name.
+    for change in changes.iter_mut().filter(|change| !change.key.is_empty()) {
+        let history = documents::fetch_history(&client, SETTINGS, &change.key)?;
+        let imported = ImportedDocument {
+            kind: SETTINGS,
+            key: &change.key,
+            content: change.content.as_deref(),
+            file: source.as_ref(),
+            base_version: None,
+        };
+        warnings.reversals.extend(imported.find_reversals(&history));
+        change.expected_version = documents::expect_version(history.first());
+    }
+
+    preview::confirm_import(&warnings, yes)?;
+    documents::apply_changes(&client, SETTINGS, &changes, source.as_ref(), common.json)
 }

@@ -43,6 +43,90 @@ fn commands_are_consistent_and_have_examples() {
     walk(&Cli::command());
 }
 
+/// The commands that end, delete or change nothing that exists in a cluster, with their subcommands.
+const COMMANDS_THAT_SELECT_NO_CHANGE: [&str; 29] = [
+    "accounts test",
+    "audit",
+    "config check",
+    "config import",
+    "config show",
+    "demo",
+    "doctor",
+    "factors show",
+    "health",
+    "join",
+    "mail test",
+    "oidc add",
+    "oidc show",
+    "pki",
+    "saml add",
+    "saml federation add",
+    "saml metadata",
+    "serve",
+    "services check",
+    "services find",
+    "services list",
+    "sessions list",
+    "sessions show",
+    "setup",
+    "throttle list",
+    "token",
+    "password",
+    "manual",
+    "capacity",
+];
+
+/// The arguments of other commands that are values, and select nothing.
+const ARGUMENTS_THAT_SELECT_NOTHING: [&str; 2] = ["factors import key_host", "settings set value"];
+
+/// A new argument fails here unless it is a `Selector`, or is in one of the lists above.
+#[test]
+fn blank_selector_is_a_usage_error_in_every_command() {
+    fn find_lenient(path: &str, command: &clap::Command, lenient: &mut Vec<String>) {
+        if COMMANDS_THAT_SELECT_NO_CHANGE.contains(&path) {
+            return;
+        }
+
+        let with_values = command
+            .get_arguments()
+            .filter(|argument| argument.get_action().takes_values());
+        for argument in with_values {
+            let parser = argument.get_value_parser();
+            let accepts = |text: &str| {
+                let only_value = clap::Arg::new("value").value_parser(parser.clone());
+                let alone = clap::Command::new("castor").arg(only_value);
+                alone.try_get_matches_from(["castor", text]).is_ok()
+            };
+            let is_path = parser.type_id() == clap::builder::ValueParser::path_buf().type_id();
+            if accepts("") || accepts(" ") && !is_path {
+                lenient.push(format!("{path} {}", argument.get_id()));
+            }
+        }
+
+        for child in command
+            .get_subcommands()
+            .filter(|child| child.get_name() != "help")
+        {
+            find_lenient(
+                format!("{path} {}", child.get_name()).trim(),
+                child,
+                lenient,
+            );
+        }
+    }
+
+    let mut command = Cli::command();
+    command.build();
+    let mut lenient = Vec::new();
+    find_lenient("", &command, &mut lenient);
+    lenient.sort();
+    assert_eq!(lenient, ARGUMENTS_THAT_SELECT_NOTHING);
+
+    let error = Cli::try_parse_from(["castor", "sessions", "end", "--service", ""]).unwrap_err();
+    assert_eq!(error.exit_code(), 2);
+    assert!(error.to_string().contains("must not be empty"), "{error}");
+}
+
 #[test]
 fn pki_init_and_issue_create_valid_node_identity() {
     let dir = tempfile::tempdir().unwrap();

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 
 use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::sessions::FilterText;
 use super::table::{self, Column, cell, sanitize};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::selector::Selector;
 use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 
 /// Shows and clears lockouts after failed logins (rate limits).
@@ -31,7 +33,7 @@ enum ThrottleCommand {
     )]
     List {
         #[command(flatten)]
-        filter: ThrottleFilterArgs,
+        filter: ThrottleFilterArgs<String>,
         /// Also lists those with failures who are not locked out.
         #[arg(long)]
         all: bool,
@@ -50,9 +52,9 @@ enum ThrottleCommand {
     Clear {
         /// Handle of one entry, as shown by `castor throttle list`.
         #[arg(conflicts_with_all = ["user", "address", "all"])]
-        handle: Option<String>,
+        handle: Option<Selector>,
         #[command(flatten)]
-        filter: ThrottleFilterArgs,
+        filter: ThrottleFilterArgs<Selector>,
         /// Clears all entries.
         #[arg(long, conflicts_with_all = ["user", "address"])]
         all: bool,
@@ -66,21 +68,21 @@ enum ThrottleCommand {
 
 /// Filters. An entry must match all of them.
 #[derive(Clone, Debug, Args)]
-struct ThrottleFilterArgs {
+struct ThrottleFilterArgs<T: FilterText> {
     /// User name or client id.
     #[arg(long)]
-    user: Option<String>,
+    user: Option<T>,
     /// IP address that the failed logins came from. IPv6 addresses in the same /64 are treated as
     /// one address.
     #[arg(long)]
-    address: Option<String>,
+    address: Option<T>,
 }
 
-impl ThrottleFilterArgs {
+impl<T: FilterText> ThrottleFilterArgs<T> {
     fn query_pairs(&self) -> Vec<(&'static str, Option<String>)> {
         vec![
-            ("user", self.user.clone()),
-            ("address", self.address.clone()),
+            ("user", self.user.clone().map(Into::into)),
+            ("address", self.address.clone().map(Into::into)),
         ]
     }
 }
@@ -117,7 +119,7 @@ pub(super) fn run(args: &ThrottleArgs) -> CommandResult {
             json,
         } => {
             let mut pairs = filter.query_pairs();
-            pairs.push(("handle", handle.clone()));
+            pairs.push(("handle", handle.clone().map(Into::into)));
             pairs.push(("all", flag_value(*all)));
             clear(&pairs, node, *json)
         }

@@ -9,9 +9,9 @@ const WIKI: &str = "https://wiki.example.org/start";
 const LAST_ORDER: i32 = i32::MAX;
 
 /// Runs commands against a single-node cluster.
-struct OperatorCli {
-    dir: ClusterDir,
-    node: NodeProcess,
+pub(crate) struct OperatorCli {
+    pub(crate) dir: ClusterDir,
+    pub(crate) node: NodeProcess,
 }
 
 fn definition(id: u32, name: &str, host: &str) -> Value {
@@ -25,7 +25,7 @@ fn definition(id: u32, name: &str, host: &str) -> Value {
 }
 
 impl OperatorCli {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let dir = ClusterDir::new();
         let node = dir.node("cas1").start();
         node.wait_ready();
@@ -34,12 +34,12 @@ impl OperatorCli {
     }
 
     /// Runs a command with the node's admin socket.
-    fn run(&self, command: &[&str]) -> CommandOutput {
+    pub(crate) fn run(&self, command: &[&str]) -> CommandOutput {
         castor(&[command, &["--socket", self.node.socket()]].concat())
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    fn run_ok(&self, command: &[&str]) -> String {
+    pub(crate) fn run_ok(&self, command: &[&str]) -> String {
         let output = self.run(command);
         assert_eq!(output.code, 0, "{command:?}: {output:?}");
         output.stdout
@@ -50,7 +50,7 @@ impl OperatorCli {
         castor(&[command, &["--config", &config]].concat())
     }
 
-    fn put(&self, definition: &Value) {
+    pub(crate) fn put(&self, definition: &Value) {
         self.dir.write("put.json", &format!("{definition:#}\n"));
         let file = self.dir.path_string("put.json");
         self.run_ok(&["services", "put", &file, "--yes"]);

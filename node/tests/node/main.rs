@@ -16,6 +16,7 @@ mod documents;
 mod failover;
 mod federation;
 mod help_desk;
+mod imports;
 mod invalid_files;
 mod join;
 mod journal;

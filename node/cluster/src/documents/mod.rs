@@ -79,7 +79,7 @@ fn batch_timeout(changes: usize) -> Duration {
 
 /// Returns the history length for a document kind. It is short for data keys, whose old versions
 /// are wrapped by removed keys, and for metadata, which can be fetched again.
-fn versions_kept(kind: &str) -> usize {
+pub fn versions_kept(kind: &str) -> usize {
     match kind {
         DATA_KEY | GENERATIONS => 1,
         // Removed personal data must not be restorable.

@@ -15,6 +15,7 @@ use castor_api::factors::{
     ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, BypassCodeResponse, DayBypassInfo,
     MfaResetResponse, MfaUser, MfaUserError, MfaUserList,
 };
+use castor_api::selector::Selector;
 use castor_util::formatting::pluralize;
 
 /// Manages MFA: shows users' second factors, and helps users who have lost theirs.
@@ -69,7 +70,7 @@ enum FactorsCommand {
     #[command(after_help = "Examples:\n  castor factors reset jane")]
     Reset {
         /// User name.
-        name: String,
+        name: Selector,
         /// Issues a bypass code even if the user has no second factor or is unknown to Castor.
         #[arg(long)]
         force: bool,
@@ -93,7 +94,7 @@ enum FactorsCommand {
     #[command(alias = "pass")]
     BypassCode {
         /// User name.
-        name: String,
+        name: Selector,
         /// Revokes the user's bypass code and ends the sessions that were started with it.
         #[arg(long)]
         end: bool,

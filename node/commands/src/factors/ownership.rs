@@ -11,6 +11,7 @@ use crate::client::{AdminClient, NodeArgs, UnsupportedByNodeError, encode_form, 
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
 use castor_api::factors::{self, FactorsCleaned, FactorsRebound, OwnerStatus, OwnershipEntry};
+use castor_api::selector::Selector;
 use castor_util::formatting::pluralize;
 
 const USERS_PER_REQUEST: usize = 50;
@@ -30,9 +31,9 @@ const SMALL_CHANGE_USERS: usize = 5;
 )]
 pub(super) struct MoveArgs {
     /// User name that the factors are registered under.
-    old: String,
+    old: Selector,
     /// New user name.
-    new: String,
+    new: Selector,
     /// Moves the factors even if the old name can still log in. That account then needs no second
     /// factor.
     #[arg(long)]
@@ -46,8 +47,8 @@ pub(super) struct MoveArgs {
 
 pub(super) fn move_factors(args: &MoveArgs) -> CommandResult {
     let form = encode_form(&[
-        ("from", Some(args.old.clone())),
-        ("to", Some(args.new.clone())),
+        ("from", Some(args.old.to_string())),
+        ("to", Some(args.new.to_string())),
         ("force", args.force.then(|| "true".to_owned())),
     ]);
     let response = AdminClient::new(&args.node)?.post("/admin/v1/factors/move", form)?;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use castor_api::oidc::{NewOidcKey, OidcKey, OidcKeyRequest, OidcKeys};
+use castor_api::selector::Selector;
 use castor_api::services::ServiceSummary;
 use castor_oidc::jwk;
 use castor_services::connect::pattern_to_uris;
@@ -101,7 +102,7 @@ enum OidcKeysCommand {
     Activate {
         /// Key id, as shown by `castor oidc keys list`.
         #[arg(allow_hyphen_values = true)]
-        kid: String,
+        kid: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -113,7 +114,7 @@ enum OidcKeysCommand {
     Retire {
         /// Key id, as shown by `castor oidc keys list`.
         #[arg(allow_hyphen_values = true)]
-        kid: String,
+        kid: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -190,7 +191,7 @@ fn post(common: &CommonArgs, path: &str, body: &impl Serialize) -> Result<Value,
 
 fn change_key(common: &CommonArgs, path: &str, kid: &str) -> CommandResult {
     let request = OidcKeyRequest {
-        kid: kid.to_owned(),
+        kid: kid.parse().map_err(CommandError::usage)?,
     };
     print_keys(common, &post(common, path, &request)?)
 }

@@ -14,6 +14,7 @@ use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
 use castor_api::saml::NameIdsImported;
+use castor_api::selector::Selector;
 use castor_cluster::documents::name_ids::{ImportedNameId, NameIdAction, shard_id};
 use castor_config::source::read_up_to;
 use castor_user::UserKey;
@@ -50,7 +51,7 @@ pub(super) struct ImportIdsArgs {
     file: PathBuf,
     /// The localEntity whose IDs to import. Required if the table has IDs of several IdPs.
     #[arg(long, value_name = "ENTITY-ID")]
-    local_entity: Option<String>,
+    local_entity: Option<Selector>,
     /// Removes the IDs of the users and SPs in the file, including random IDs that Castor
     /// generated.
     #[arg(long)]

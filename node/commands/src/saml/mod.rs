@@ -22,6 +22,7 @@ use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::saml::{
     SamlKeyInfo, SamlKeysChanged, SamlReport, ServiceProviderInfo, SigningKeyState,
 };
+use castor_api::selector::Selector;
 use castor_util::clock::Clock;
 
 /// Manages the SAML IdP: its SPs, its metadata, and its signing keys on all nodes.
@@ -106,7 +107,7 @@ enum SamlKeysCommand {
     )]
     Activate {
         /// Key id, as shown by `castor saml list`.
-        id: String,
+        id: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -114,7 +115,7 @@ enum SamlKeysCommand {
     #[command(after_help = "Example:\n  castor saml keys retire 3f2a9c01d2e4b687")]
     Retire {
         /// Key id, as shown by `castor saml list`.
-        id: String,
+        id: Selector,
         #[command(flatten)]
         common: CommonArgs,
     },

@@ -88,7 +88,9 @@ enum ServicesCommand {
         after_help = "Examples:\n  castor services put wiki-1001.json\n  castor services get 1001 | sed \
         s/old/new/ | castor services put -\n\n\
         A definition with the same id is replaced and remains in the history. If both the name \
-        and the URL differ, the command asks for confirmation; without a terminal, pass --yes. \
+        and the URL differ, the command asks for confirmation; without a terminal, pass --yes. It \
+        also asks before it undoes a revocation, a disabling or a deletion that was not made from \
+        the same file. \
         Either all definitions are stored or none."
     )]
     Put(stored::PutServiceArgs),
@@ -116,7 +118,8 @@ enum ServicesCommand {
         If any definition is invalid, the command stores none and lists all invalid ones. If one \
         were skipped, another definition that matches the same URLs could grant access to \
         everyone. The command asks for confirmation before it replaces a definition with one \
-        that has a different name or URL; without a terminal, pass --yes."
+        that has a different name or URL, and before it undoes a revocation, a disabling or a \
+        deletion that was not made from the same folder; without a terminal, pass --yes."
     )]
     Import(stored::ImportServicesArgs),
     /// Writes the stored service definitions to a directory, one file each.

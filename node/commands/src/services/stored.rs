@@ -14,10 +14,12 @@ use super::version_marker::{add_marker, strip_marker};
 use super::{header_row, outline_cells};
 use crate::client::{AdminClient, NodeArgs};
 use crate::documents::{self, FetchedVersion, SERVICES};
-use crate::preview::{self, DocumentDiff};
+use crate::preview::{self, DocumentDiff, ImportWarnings};
+use crate::reversal::{ImportSource, ImportedDocument};
 use crate::table::{format_table, sanitize};
 use crate::{CommandError, CommandResult, print, print_json, print_stderr, print_verbatim};
 use castor_api::documents::{DocumentChangeRequest, DocumentVersionInfo};
+use castor_api::selector::Selector;
 use castor_cluster::documents::SERVICE;
 use castor_services::definition::{DefinitionOutline, to_json_with_secrets};
 use castor_services::file::{self, DefinitionFile};
@@ -32,7 +34,7 @@ pub(super) struct PutServiceArgs {
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Replaces definitions that have the same id, and overwrites other operators' changes, without
-    /// asking for confirmation.
+    /// asking for confirmation. This can bring back a revoked secret or a disabled service.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -45,7 +47,7 @@ pub(super) struct PutServiceArgs {
 #[derive(Debug, Args)]
 pub(super) struct ServiceIdArgs {
     /// ID of the service, as shown by `castor services list`.
-    id: String,
+    id: Selector,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -56,9 +58,9 @@ pub(super) struct ServiceIdArgs {
 #[derive(Debug, Args)]
 pub(super) struct RestoreServiceArgs {
     /// ID of the service, as shown by `castor services list`.
-    id: String,
+    id: Selector,
     /// Version, as shown by `castor services history`.
-    version: String,
+    version: Selector,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -85,7 +87,7 @@ pub(super) struct ImportServicesArgs {
     #[arg(long)]
     dry_run: bool,
     /// Replaces definitions that have the same id, and overwrites other operators' changes, without
-    /// asking for confirmation.
+    /// asking for confirmation. This can bring back a revoked secret or a disabled service.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -93,6 +95,21 @@ pub(super) struct ImportServicesArgs {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// A definition that was read from a file or from standard input.
+struct InputDefinition {
+    id: i64,
+    text: String,
+    file: Option<ImportSource>,
+}
+
+/// What storing definitions would do.
+#[derive(Default)]
+struct ImportPlan {
+    diffs: Vec<DocumentDiff>,
+    changes: Vec<DocumentChangeRequest>,
+    warnings: ImportWarnings,
 }
 
 /// Lists the stored definitions.
@@ -135,17 +152,19 @@ fn parse_outline(stored: &DocumentVersionInfo) -> Option<DefinitionOutline> {
 
 pub(super) fn put(args: &PutServiceArgs) -> CommandResult {
     let definitions = args.files.iter().map(|file| read_definition(file));
-    let definitions: anyhow::Result<Vec<(i64, String)>> = definitions.collect();
+    let definitions: anyhow::Result<Vec<InputDefinition>> = definitions.collect();
     let client = AdminClient::new(&args.node)?;
     // An edit may change the name or the URL pattern. If both change, it is probably a different
     // service with the same id.
-    let (planned, warnings) = plan_changes(&client, definitions?, 2)?;
-    preview::confirm(&warnings, args.yes)?;
-    apply(&client, args.json, &planned)
+    let plan = plan_changes(&client, definitions?, 2)?;
+
+    preview::confirm_import(&plan.warnings, args.yes)?;
+    let source = ImportSource::common_to(&args.files);
+    documents::apply_changes(&client, SERVICES, &plan.changes, source.as_ref(), args.json)
 }
 
 /// Reads a definition from a file, or from standard input for `-`.
-fn read_definition(path: &Path) -> anyhow::Result<(i64, String)> {
+fn read_definition(path: &Path) -> anyhow::Result<InputDefinition> {
     if path == Path::new("-") {
         let bytes =
             files::read_stream(std::io::stdin().lock(), source::MAX_DEFINITION_BYTES as u64);
@@ -155,13 +174,17 @@ fn read_definition(path: &Path) -> anyhow::Result<(i64, String)> {
         let id = DefinitionOutline::from_node(&parsed)
             .id
             .context("standard input: the definition has no id")?;
-        return Ok((id, text));
+        return Ok(InputDefinition {
+            id,
+            text,
+            file: None,
+        });
     }
     to_storable(&file::parse_file(path.to_owned()))
 }
 
 /// Returns the id and JSON text of a valid definition.
-fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
+fn to_storable(file: &DefinitionFile) -> anyhow::Result<InputDefinition> {
     let path = file.path.display();
     let errors = file.report.errors.iter();
     let errors: Vec<String> = errors.map(|error| format!("{path}: {error}")).collect();
@@ -184,53 +207,96 @@ fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
             document.map_err(|message| anyhow!("{path}: {message}"))?
         )
     };
-    Ok((service.id, text))
+    Ok(InputDefinition {
+        id: service.id,
+        text,
+        file: ImportSource::new(&file.path),
+    })
 }
 
-/// Plans storing the definitions. Also returns a warning for each one that would revert another
-/// operator's change, or that differs from the stored one in at least `min_differences` of name and
-/// URL pattern.
+/// Plans storing the definitions. Warns about each one that would undo an earlier change, or that
+/// differs from the stored one in at least `min_differences` of name and URL pattern.
 fn plan_changes(
     client: &AdminClient,
-    definitions: Vec<(i64, String)>,
+    definitions: Vec<InputDefinition>,
     min_differences: usize,
-) -> anyhow::Result<(Vec<DocumentDiff>, Vec<String>)> {
+) -> anyhow::Result<ImportPlan> {
     let stored = documents::fetch_all(client, SERVICES)?;
     let stored: HashMap<&str, _> = stored
         .iter()
         .map(|item| (item.key.as_str(), item))
         .collect();
-    let (mut planned, mut warnings) = (Vec::new(), Vec::new());
-    for (id, text) in definitions {
-        let (text, base_version) = strip_marker(&text);
-        let key = id.to_string();
-        let stored = stored.get(key.as_str());
-        let item = DocumentDiff {
+
+    let mut plan = ImportPlan::default();
+    for definition in definitions {
+        let (text, base_version) = strip_marker(&definition.text);
+        let key = definition.id.to_string();
+        let stored = stored.get(key.as_str()).copied();
+        let diff = DocumentDiff {
             kind: SERVICE.to_owned(),
             before: stored.and_then(|item| item.content.clone()),
             after: Some(text),
             key,
             skip_reason: None,
         };
-        let versions = match &base_version {
-            Some(_) => documents::fetch_versions(client, SERVICES, &item.key).unwrap_or_default(),
-            None => Vec::new(),
-        };
-        let base = versions
-            .iter()
-            .find(|item| Some(&item.version) == base_version.as_ref());
-        match (versions.first(), base) {
-            _ if item.is_unchanged() => {}
-            (Some(latest), Some(base)) => warnings.extend(find_lost_update(&item, latest, base)),
-            // The text does not come from `castor services get` on this cluster.
-            _ => warnings.extend(preview::replacement_warnings(
-                std::slice::from_ref(&item),
+
+        let content = if diff.is_unchanged() {
+            // An equivalent definition keeps its stored formatting.
+            &diff.before
+        } else {
+            let imported = ImportedDocument {
+                kind: SERVICES,
+                key: &diff.key,
+                content: diff.after.as_deref(),
+                file: definition.file.as_ref(),
+                base_version: base_version.as_deref(),
+            };
+            add_warnings(
+                client,
+                &imported,
+                &diff,
                 min_differences,
-            )),
-        }
-        planned.push(item);
+                &mut plan.warnings,
+            )?;
+            &diff.after
+        };
+
+        plan.changes.push(DocumentChangeRequest {
+            key: diff.key.clone(),
+            content: content.clone(),
+            expected_version: documents::expect_version(stored),
+        });
+        plan.diffs.push(diff);
     }
-    Ok((planned, warnings))
+    Ok(plan)
+}
+
+fn add_warnings(
+    client: &AdminClient,
+    imported: &ImportedDocument<'_>,
+    diff: &DocumentDiff,
+    min_differences: usize,
+    warnings: &mut ImportWarnings,
+) -> anyhow::Result<()> {
+    let history = documents::fetch_history(client, SERVICES, imported.key)?;
+    let base = history
+        .iter()
+        .find(|item| Some(item.version.as_str()) == imported.base_version);
+
+    let lost_update = match history.first().zip(base) {
+        Some((latest, base)) => find_lost_update(diff, latest, base),
+        // The text does not come from `castor services get` on this cluster.
+        None => {
+            let replacements =
+                preview::replacement_warnings(std::slice::from_ref(diff), min_differences);
+            warnings.replacements.extend(replacements);
+            None
+        }
+    };
+
+    warnings.reversals.extend(lost_update);
+    warnings.reversals.extend(imported.find_reversals(&history));
+    Ok(())
 }
 
 /// Describes the changes between `base` and `latest` that an edit based on `base` would revert.
@@ -241,11 +307,9 @@ fn find_lost_update(
 ) -> Option<String> {
     let author = sanitize(&latest.author);
     let key = &change.key;
-    if latest.content.is_none() {
-        return Some(format!(
-            "{author} has deleted definition {key} since you fetched it"
-        ));
-    }
+    // A deletion is reported as a reversal.
+    latest.content.as_ref()?;
+
     let fields = |text: Option<&str>| {
         let parsed = source::parse(text.unwrap_or_default()).ok();
         let document = parsed
@@ -278,27 +342,6 @@ fn find_lost_update(
              {names}"
         )
     })
-}
-
-fn apply(client: &AdminClient, json: bool, planned: &[DocumentDiff]) -> CommandResult {
-    documents::apply_changes(client, SERVICES, &to_api_changes(planned), json)
-}
-
-fn to_api_changes(planned: &[DocumentDiff]) -> Vec<DocumentChangeRequest> {
-    let changes = planned.iter().map(|diff| {
-        // An equivalent definition keeps its stored formatting.
-        let text = if diff.is_unchanged() {
-            &diff.before
-        } else {
-            &diff.after
-        };
-        DocumentChangeRequest {
-            key: diff.key.clone(),
-            content: text.clone(),
-            expected_version: None,
-        }
-    });
-    changes.collect()
 }
 
 /// Returns the latest version of a stored definition, which may be a deletion, or explains why
@@ -412,27 +455,25 @@ pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
         return Err(anyhow!("{} has no definitions", args.folder.display()).into());
     }
     let client = AdminClient::new(&args.node)?;
-    let planned = plan_changes(&client, definitions, 1);
+    let plan = plan_changes(&client, definitions, 1);
     if !errors.is_empty() {
         // Include the node's errors too, if it is reachable.
-        let refused = planned.and_then(|(planned, _)| {
-            documents::preview_rejection(&client, SERVICES, &to_api_changes(&planned))
-        });
+        let refused =
+            plan.and_then(|plan| documents::preview_rejection(&client, SERVICES, &plan.changes));
         errors.extend(refused.ok().flatten());
         let message = errors.join("\n");
         return Err(CommandError::Usage(format!(
             "{message}\nnothing was imported: correct these definitions, or delete those that nobody needs"
         )));
     }
-    let (planned, warnings) = planned?;
+
+    let plan = plan?;
     if args.dry_run {
-        if let Some(message) =
-            documents::preview_rejection(&client, SERVICES, &to_api_changes(&planned))?
-        {
+        if let Some(message) = documents::preview_rejection(&client, SERVICES, &plan.changes)? {
             return Err(anyhow!(message).into());
         }
-        print_stderr(&warnings.join("\n"));
-        print_preview(&planned, args.json)?;
+        print_stderr(&plan.warnings.to_lines().join("\n"));
+        print_preview(&plan.diffs, args.json)?;
         for service in scan.files.iter().filter_map(|file| file.service.as_ref()) {
             for warning in find_warnings(service) {
                 print_stderr(&sanitize(&format!(
@@ -443,8 +484,10 @@ pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
         }
         return Ok(());
     }
-    preview::confirm(&warnings, args.yes)?;
-    apply(&client, args.json, &planned)
+
+    preview::confirm_import(&plan.warnings, args.yes)?;
+    let source = ImportSource::new(&args.folder);
+    documents::apply_changes(&client, SERVICES, &plan.changes, source.as_ref(), args.json)
 }
 
 fn print_preview(planned: &[DocumentDiff], json: bool) -> CommandResult {

@@ -10,16 +10,21 @@ use castor_sso::factors::MfaRecord;
 pub(super) const FORGET_BROWSERS_PATH: &str = "/forget";
 pub(super) const END_SESSIONS_PATH: &str = "/end";
 
-/// `POST /account/forget`: forgets the browser in the field `browser`, or all if it is empty.
+/// `POST /account/forget`: forgets the browser in the field `browser`, or all if it is absent.
 pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
     let factors = match request.factors() {
         Ok(factors) => factors,
         Err(response) => return *response,
     };
-    let selected = request.form_field("browser");
+    let [selected] = match request.selectors(["browser"], &[]) {
+        Ok(selectors) => selectors,
+        Err(response) => return *response,
+    };
+    let selected = selected.as_deref();
+
     let forget = |record: &mut MfaRecord| {
         let before = record.browsers.len();
-        let keep = |digest: &str| !selected.is_empty() && digest != selected;
+        let keep = |digest: &str| selected.is_some_and(|selected| digest != selected);
         record.browsers.retain(|browser| keep(&browser.digest));
         record.browsers.len() < before
     };
@@ -29,8 +34,8 @@ pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
     {
         Ok(true) => {
             let resource = match selected {
-                "" => "all remembered browsers",
-                _ => "a remembered browser",
+                None => "all remembered browsers",
+                Some(_) => "a remembered browser",
             };
             let context = request.context();
             context.audit(
@@ -46,11 +51,15 @@ pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
 }
 
 /// `POST /account/end`: ends the session in the field `session`, or all other sessions if it is
-/// empty.
+/// absent.
 pub(super) async fn end_sessions(request: SignedInRequest) -> Response {
-    let selected = Some(request.form_field("session")).filter(|selected| !selected.is_empty());
+    let [selected] = match request.selectors(["session"], &[]) {
+        Ok(selectors) => selectors,
+        Err(response) => return *response,
+    };
+
     let filter = SessionFilter {
-        handle: selected.map(str::to_owned),
+        handle: selected.map(Into::into),
         except: Some(request.session.key()),
         limit: Some(MAX_SESSION_LIMIT),
         ..SessionFilter::for_user(request.user_name())

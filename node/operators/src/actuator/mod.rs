@@ -126,6 +126,14 @@ impl Actuator {
                 &full_path("/ssoSessions"),
                 get(sso_sessions::list).merge(delete(sso_sessions::end_many)),
             )
+            .route(
+                &full_path("/ssoSessions/"),
+                delete(sso_sessions::refuse_empty_name),
+            )
+            .route(
+                &full_path("/ssoSessions/users/"),
+                delete(sso_sessions::refuse_empty_name),
+            )
             .route(&full_path("/ssoSessions/users/{username}"), user)
             .route(
                 &full_path("/ssoSessions/{handle}"),

@@ -17,10 +17,12 @@ use serde_json::{Map, Value, json};
 use super::Actuator;
 use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
 use crate::admin::lookup::{audit_session_search, resolve_and_end_sessions};
+use crate::admin::selection::QuerySelection;
 use crate::admin::{
     Actor, MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, TerminationResult,
     error_response, termination_error, ticket_handle,
 };
+use castor_api::selector::Selector;
 use castor_audit::mask_tickets;
 use castor_services::upstream;
 use castor_util::clock;
@@ -28,7 +30,7 @@ use castor_util::clock;
 /// Shown in place of attribute values.
 const MASKED_VALUE: &str = "*****";
 
-/// Selects sessions.
+/// Selects the sessions to list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SsoSessionQuery {
@@ -39,26 +41,30 @@ pub(super) struct SsoSessionQuery {
     count: Option<String>,
 }
 
-impl SsoSessionQuery {
-    /// Returns whether a type was given. `PROXIED` is refused: Apereo's proxied sessions are
-    /// proxy-granting tickets here.
-    fn has_type(&self) -> Result<bool, Box<Response>> {
-        match non_empty(self.kind.as_ref()).map(str::to_ascii_uppercase) {
-            None => Ok(false),
-            Some(kind) if kind == "ALL" || kind == "DIRECT" => Ok(true),
-            Some(kind) if kind == "PROXIED" => Err(Box::new(bad_request(
-                "type must be ALL or DIRECT; proxy-granting tickets are at ticketRegistry/query?type=PGT",
-            ))),
-            Some(_) => Err(Box::new(bad_request("type must be ALL or DIRECT"))),
-        }
-    }
+/// Selects the sessions to end.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SsoSessionSelection {
+    #[serde(rename = "type")]
+    kind: Option<Selector>,
+    username: Option<Selector>,
+    count: Option<Selector>,
+}
 
-    fn to_filter(&self, limit: usize) -> SessionFilter {
-        SessionFilter {
-            user: non_empty(self.username.as_ref()).map(str::to_owned),
-            limit: Some(limit),
-            ..SessionFilter::default()
-        }
+/// The query of a request whose path is the whole selection.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EmptyQuery {}
+
+/// Checks the parameter `type`. `PROXIED` is refused: Apereo's proxied sessions are proxy-granting
+/// tickets here.
+fn check_type(kind: Option<&str>) -> Result<(), Box<Response>> {
+    match kind.map(str::to_ascii_uppercase).as_deref() {
+        None | Some("ALL" | "DIRECT") => Ok(()),
+        Some("PROXIED") => Err(Box::new(bad_request(
+            "type must be ALL or DIRECT; proxy-granting tickets are at ticketRegistry/query?type=PGT",
+        ))),
+        Some(_) => Err(Box::new(bad_request("type must be ALL or DIRECT"))),
     }
 }
 
@@ -88,29 +94,35 @@ pub(super) async fn list_for_user(
 pub(super) async fn end_many(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(query): ParsedQuery<SsoSessionQuery>,
+    QuerySelection(selection): QuerySelection<SsoSessionSelection>,
 ) -> Response {
-    json_response(end_matching(&actuator, &actor, &query).await)
+    json_response(end_matching(&actuator, &actor, selection).await)
 }
 
 /// `DELETE /ssoSessions/users/{username}`.
 pub(super) async fn end_for_user(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    Path(username): Path<String>,
+    Path(username): Path<Selector>,
+    QuerySelection(mut selection): QuerySelection<SsoSessionSelection>,
 ) -> Response {
-    let query = SsoSessionQuery {
-        username: Some(username),
-        ..SsoSessionQuery::default()
-    };
-    json_response(end_matching(&actuator, &actor, &query).await)
+    if selection.username.replace(username).is_some() {
+        return bad_request("the path already names the user; leave out username");
+    }
+    json_response(end_matching(&actuator, &actor, selection).await)
+}
+
+/// `DELETE` of a path whose handle or user name is empty.
+pub(super) async fn refuse_empty_name() -> Response {
+    bad_request("the handle or user name at the end of the path must not be empty")
 }
 
 /// `DELETE /ssoSessions/{handle}`.
 pub(super) async fn end_one(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    Path(handle): Path<String>,
+    Path(handle): Path<Selector>,
+    _: QuerySelection<EmptyQuery>,
 ) -> Response {
     if handle.starts_with("TGT-") {
         return bad_request(
@@ -118,7 +130,7 @@ pub(super) async fn end_one(
         );
     }
     let filter = SessionFilter {
-        handle: Some(handle),
+        handle: Some(handle.into()),
         ..SessionFilter::default()
     };
     let ended = match actuator.admin.sessions.end(&actor, &filter).await {
@@ -146,13 +158,15 @@ async fn list_matching(
     actor: &Actor,
     query: &SsoSessionQuery,
 ) -> Result<Value, Box<Response>> {
-    query.has_type()?;
+    check_type(non_empty(query.kind.as_ref()))?;
     let range = PageRange::parse(query.from.as_ref(), query.count.as_ref())?;
     let admin = &actuator.admin;
-    let filter = admin
-        .accounts
-        .resolve_filter(query.to_filter(range.end()))
-        .await?;
+    let filter = SessionFilter {
+        user: non_empty(query.username.as_ref()).map(str::to_owned),
+        limit: Some(range.end()),
+        ..SessionFilter::default()
+    };
+    let filter = admin.accounts.resolve_filter(filter).await?;
     audit_session_search(&admin.accounts, &admin.audit, actor, &filter).await;
     let found = admin
         .sessions
@@ -231,22 +245,23 @@ fn session_to_json(
 async fn end_matching(
     actuator: &Actuator,
     actor: &Actor,
-    query: &SsoSessionQuery,
+    selection: SsoSessionSelection,
 ) -> Result<Value, Box<Response>> {
-    let by_user = non_empty(query.username.as_ref()).is_some();
-    if !query.has_type()? && !by_user {
+    check_type(selection.kind.as_deref())?;
+    if selection.kind.is_none() && selection.username.is_none() {
         return Err(Box::new(bad_request(
             "specify which sessions to end: username=NAME, type=ALL for all of them, or the path \
              ssoSessions/{handle} for one",
         )));
     }
-    if non_empty(query.from.as_ref()).is_some() {
-        return Err(Box::new(bad_request(
-            "from has no meaning here; leave it out",
-        )));
-    }
-    let range = PageRange::parse_with_default(None, query.count.as_ref(), MAX_SESSION_LIMIT)?;
-    let filter = query.to_filter(range.count);
+
+    let count = selection.count.map(String::from);
+    let range = PageRange::parse_with_default(None, count.as_ref(), MAX_SESSION_LIMIT)?;
+    let filter = SessionFilter {
+        user: selection.username.map(Into::into),
+        limit: Some(range.count),
+        ..SessionFilter::default()
+    };
     let (ended, _) = resolve_and_end_sessions(&actuator.admin, actor, filter).await?;
     if let Some(response) = termination_error(&ended) {
         return Err(Box::new(response));

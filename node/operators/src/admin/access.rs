@@ -57,13 +57,14 @@ impl Actor {
     }
 }
 
-/// An operator who manages the second factors of users; a request extension.
+/// An operator who helps users; a request extension.
 #[derive(Clone, Debug)]
 pub struct SupportAgent {
     pub(crate) actor: Actor,
-    /// Whether the operator has only the help desk role, and so cannot act on users with more
-    /// privileges.
-    pub(crate) is_help_desk: bool,
+    /// Whether the operator may also see administrators and viewers.
+    pub(crate) can_view_all: bool,
+    /// Whether the operator may also change administrators and viewers.
+    pub(crate) can_change_all: bool,
 }
 
 /// Middleware that adds the [`Actor`] to a request, or refuses the request.
@@ -74,10 +75,11 @@ pub async fn authorize(
 ) -> Response {
     match authenticate(&access, &request) {
         Ok(actor) => {
-            let is_help_desk = matches!(*access, AdminAccess::HelpDesk);
+            let is_admin = !matches!(*access, AdminAccess::HelpDesk);
             let agent = SupportAgent {
                 actor: actor.clone(),
-                is_help_desk,
+                can_view_all: is_admin,
+                can_change_all: is_admin,
             };
             request.extensions_mut().insert(agent);
             request.extensions_mut().insert(actor);

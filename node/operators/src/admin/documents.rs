@@ -5,19 +5,21 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Extension, Path, State};
+use axum::extract::{Extension, Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use castor_documents::{DocumentId, DocumentVersion, VersionStamp};
 use castor_proto::ids::NodeName;
 use http::StatusCode;
+use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
 use castor_api::documents::{
     ChangePreview, DocumentChangeRequest as ChangeRequest, DocumentHistory, DocumentList,
-    DocumentVersionInfo, DocumentsChanged,
+    DocumentVersionInfo, DocumentsChanged, SOURCE_SEPARATOR,
 };
+use castor_api::selector::{BlankSelectorError, Selector};
 use castor_audit::{Audit, AuditAction};
 use castor_cluster::documents::{
     DocumentChange, DocumentChangeError, Documents, Precondition, SERVICE, SETTING, SavedChanges,
@@ -34,10 +36,21 @@ const MAX_CHANGES: usize = 10_000;
 /// their text for each new one.
 const MAX_PREFILTERED_CHANGES: usize = 16;
 
+/// A longer source is left out of the history.
+const MAX_SOURCE_BYTES: usize = 512;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct ChangeQuery {
+    /// The file or folder from which the documents were read.
+    source: Option<String>,
+}
+
 #[derive(Debug, thiserror::Error)]
 enum ChangeRequestError {
     #[error("more than {MAX_CHANGES} at once")]
     TooManyChanges,
+    #[error("key {0}")]
+    BlankKey(#[from] BlankSelectorError),
     #[error(transparent)]
     InvalidVersion(<VersionStamp as FromStr>::Err),
 }
@@ -51,7 +64,8 @@ fn parse_kind(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Stores and audits an operator's changes, and waits until this node has applied them.
+/// Stores and audits an operator's changes, and waits until this node has applied them. The
+/// history records `source`, the imported file or folder, with the author.
 ///
 /// # Errors
 /// Fails if the changes are invalid, conflict with another change, or cannot be stored.
@@ -60,6 +74,7 @@ pub(crate) async fn apply_changes(
     audit: &Audit,
     documents: &Documents,
     actor: &Actor,
+    source: Option<&str>,
     changes: Vec<DocumentChange>,
 ) -> Result<SavedChanges, DocumentChangeError> {
     let (changes, providers) = reject_duplicate_sps(services, documents, changes).await?;
@@ -69,7 +84,12 @@ pub(crate) async fn apply_changes(
     reservations
         .reserve(&providers)
         .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
-    let saved = documents.commit(changes, &actor.name).await;
+
+    let author = match source {
+        Some(source) => format!("{}{SOURCE_SEPARATOR}{source}", actor.name),
+        None => actor.name.clone(),
+    };
+    let saved = documents.commit(changes, &author).await;
     let mut saved = saved.inspect_err(|_| reservations.release(&providers))?;
     for version in &saved.versions {
         let DocumentId { kind, key } = version.id();
@@ -249,6 +269,7 @@ fn parse_changes(
         return Err(ChangeRequestError::TooManyChanges);
     }
     let change = |requested: ChangeRequest| {
+        let key = Selector::try_from(requested.key)?;
         let precondition = match requested.expected_version.as_deref() {
             None => Precondition::Any,
             Some("none") => Precondition::Absent,
@@ -259,7 +280,7 @@ fn parse_changes(
             ),
         };
         Ok(DocumentChange {
-            id: DocumentId::new(kind, stored_key(&requested.key)),
+            id: DocumentId::new(kind, stored_key(&key)),
             content: requested.content,
             precondition,
         })
@@ -272,6 +293,7 @@ pub(super) async fn change(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Path(kind): Path<String>,
+    Query(ChangeQuery { source }): Query<ChangeQuery>,
     Json(requests): Json<Vec<ChangeRequest>>,
 ) -> Response {
     let (documents, changes) = match prepare_changes(&admin, &kind, requests) {
@@ -281,7 +303,18 @@ pub(super) async fn change(
     let keys: BTreeSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
     // Use a separate task, so that the change is audited even if the client disconnects.
     let job = tokio::spawn(async move {
-        apply_changes(&admin.services, &admin.audit, &documents, &actor, changes).await
+        let source = source
+            .as_deref()
+            .filter(|source| (1..=MAX_SOURCE_BYTES).contains(&source.len()));
+        apply_changes(
+            &admin.services,
+            &admin.audit,
+            &documents,
+            &actor,
+            source,
+            changes,
+        )
+        .await
     });
     match job.await {
         Ok(Ok(saved)) => saved_response(keys.len(), &saved),

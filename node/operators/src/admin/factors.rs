@@ -14,6 +14,7 @@ use super::documents::change_error_response;
 use super::help_desk::{HelpDeskError, authorize_mfa_change};
 use super::ownership::move_factors_of_renamed_owner;
 use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
+use super::user_access::{UserAccess, UserAction};
 use super::{Admin, AdminError};
 use castor_api::factors::{
     ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, CompletedMfaReset, DayBypassInfo,
@@ -81,36 +82,74 @@ pub(crate) enum MfaResetResult {
     },
 }
 
-/// Returns a user's MFA record, or an empty one if there is none.
-pub(crate) async fn user_factors(
-    admin: &Admin,
-    actor: &Actor,
-    user: &str,
-) -> Result<MfaRecord, AdminError> {
-    let audit_name = admin.accounts.audit_name(user).await;
-    admin.audit_action(
-        actor,
-        AuditAction::SecondFactorsListed,
-        format!("user={audit_name}"),
-    );
-    Ok(admin.second_factors()?.find(&TypedName::new(user))?)
+/// The MFA records that a search has found.
+pub(crate) struct MfaRecordList {
+    /// The first records that the operator may see.
+    pub(crate) records: Vec<MfaRecord>,
+    /// The number of all records, except those that were found to be hidden.
+    pub(crate) total: usize,
+    /// How many of those have a factor.
+    pub(crate) enrolled: usize,
+    /// The number of records that cannot be decrypted.
+    pub(crate) unreadable: usize,
 }
 
-/// Returns all MFA records, and the number that cannot be decrypted.
-pub(crate) async fn all_factors(
-    admin: &Admin,
-    actor: &Actor,
-) -> Result<(Vec<MfaRecord>, usize), AdminError> {
-    admin.audit_action(
-        actor,
-        AuditAction::SecondFactorsListed,
-        "everybody".to_owned(),
-    );
-    let factors = admin.second_factors()?.clone();
-    Ok(admin
-        .scanner
-        .run_scan(move |_| factors.list_records())
-        .await??)
+/// Returns a user's MFA record, or an empty one if there is none.
+pub(crate) async fn user_factors(
+    access: &mut UserAccess<'_>,
+    user: &str,
+) -> Result<MfaRecord, AdminError> {
+    let admin = access.admin;
+    let resource = format!("user={}", admin.accounts.audit_name(user).await);
+    admin.audit_action(access.actor(), AuditAction::SecondFactorsListed, resource);
+
+    let record = admin.second_factors()?.find(&TypedName::new(user))?;
+    access.check(UserAction::View, user).await?;
+    Ok(record)
+}
+
+/// Returns the MFA record of `user`, or else up to `limit` records of all users.
+pub(crate) async fn find_factors(
+    access: &mut UserAccess<'_>,
+    user: Option<&str>,
+    limit: usize,
+) -> Result<MfaRecordList, AdminError> {
+    let admin = access.admin;
+    let (found, unreadable) = match user {
+        Some(user) => (vec![user_factors(access, user).await?], 0),
+        None => {
+            let resource = "everybody".to_owned();
+            admin.audit_action(access.actor(), AuditAction::SecondFactorsListed, resource);
+            let factors = admin.second_factors()?.clone();
+            admin
+                .scanner
+                .run_scan(move |_| factors.list_records())
+                .await??
+        }
+    };
+
+    let mut list = MfaRecordList {
+        records: Vec::new(),
+        total: 0,
+        enrolled: 0,
+        unreadable,
+    };
+    for record in found {
+        // Each check may ask a directory, so records beyond the limit are only counted.
+        let is_listed = list.records.len() < limit;
+        if is_listed
+            && access
+                .check(UserAction::View, record.user.as_str())
+                .await
+                .is_err()
+        {
+            continue;
+        }
+        list.total += 1;
+        list.enrolled += usize::from(!record.factors().is_empty());
+        list.records.extend(is_listed.then_some(record));
+    }
+    Ok(list)
 }
 
 /// Returns the URL of the account page, or `None` if `http.public_url` is not set.
@@ -163,13 +202,13 @@ async fn owner_exists(accounts: &AccountLookup, record: &MfaRecord) -> Option<bo
 /// Removes a user's factors, ends the user's sessions, and issues a bypass code for enrollment.
 /// Continues if the client disconnects.
 pub(crate) async fn reset_factors(
-    admin: &Admin,
-    agent: &SupportAgent,
+    access: &mut UserAccess<'_>,
     user: &TypedName,
     expected_version: Option<&str>,
 ) -> Result<MfaResetResult, HelpDeskError> {
-    let user = authorize_mfa_change(admin, agent, user).await?;
-    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let user = authorize_mfa_change(access, user).await?;
+    let admin = access.admin.clone();
+    let actor = access.actor().clone();
     let expected_version = expected_version.map(str::to_owned);
     let job = tokio::spawn(async move {
         perform_reset(&admin, &actor, &user, expected_version.as_deref()).await
@@ -299,33 +338,29 @@ fn to_mfa_user(record: &MfaRecord, now: WallMs, factors: Option<&MfaManager>) ->
 /// `GET /admin/v1/factors`
 pub(super) async fn list(
     State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
+    Extension(agent): Extension<SupportAgent>,
     Query(query): Query<MfaUserQuery>,
 ) -> Response {
-    let found = match &query.user {
-        Some(user) => user_factors(&admin, &actor, user)
-            .await
-            .map(|record| (vec![record], 0)),
-        None => all_factors(&admin, &actor).await,
-    };
-    let (records, unreadable) = match found {
-        Ok(found) => found,
+    let mut access = UserAccess::new(&admin, agent);
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
+    let list = match find_factors(&mut access, query.user.as_deref(), limit).await {
+        Ok(list) => list,
         Err(error) => return error.to_response(),
     };
+
     let now = admin.replication.wall_now();
-    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
-    let mut users: Vec<MfaUser> = records
+    let mut users: Vec<MfaUser> = list
+        .records
         .iter()
-        .take(limit)
         .map(|record| to_mfa_user(record, now, admin.factors.as_ref()))
         .collect();
-    if let (Some(_), [record], [entry]) = (&query.user, &*records, &mut *users) {
+    if let (Some(_), [record], [entry]) = (&query.user, &*list.records, &mut *users) {
         entry.known = Some(owner_exists(&admin.accounts, record).await);
     }
     Json(MfaUserList {
         users,
-        total: records.len(),
-        unreadable,
+        total: list.total,
+        unreadable: list.unreadable,
     })
     .into_response()
 }
@@ -344,6 +379,11 @@ pub(super) async fn reset(
         );
     }
 
+    // The next error would reveal whether the user has a factor.
+    let mut access = UserAccess::new(&admin, agent);
+    if let Err(error) = access.check(UserAction::View, user.as_str()).await {
+        return change_error_response(&HelpDeskError::from(error).into());
+    }
     if let Some(problem) =
         check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str())
             .await
@@ -355,14 +395,14 @@ pub(super) async fn reset(
         );
         return error_response(StatusCode::NOT_FOUND, message);
     }
-    match reset_factors(&admin, &agent, user, None).await {
+    match reset_factors(&mut access, user, None).await {
         Ok(MfaResetResult::Conflict) => {
             error_response(StatusCode::CONFLICT, "the factors have changed")
         }
         Ok(MfaResetResult::AwaitingApproval(requester)) => Json(MfaResetResponse {
             pending: Some(ApprovalRequired {
                 requested_by: requester,
-                current_operator: agent.actor.identity,
+                current_operator: access.actor().identity.clone(),
             }),
             ..MfaResetResponse::default()
         })

@@ -1,5 +1,5 @@
-//! Limits the users on whom the help desk may act, and issues bypass codes to users who are
-//! temporarily without their second factor.
+//! Issues bypass codes to users who are temporarily without their second factor, and serves the
+//! routes that only the help desk socket has.
 
 use std::time::Duration;
 
@@ -14,22 +14,19 @@ use super::Admin;
 use super::access::{Actor, SupportAgent};
 use super::api::error_response;
 use super::documents::change_error_response;
-use super::sessions::{MAX_SESSION_LIMIT, SessionFilter, SessionSelection};
+use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
+use super::user_access::{UserAccess, UserAccessError, UserAction};
 use castor_api::factors::{ApprovalRequired, BypassCodeInfo, BypassCodeResponse, BypassRevocation};
 use castor_api::status::BriefStatus;
 use castor_audit::AuditAction;
 use castor_authn::conflicts::CaseVariantOwner;
 use castor_authn::{AccountCheck, AuthenticatorChain, AuthnRejection};
 use castor_cluster::documents::DocumentChangeError;
-use castor_config::UserSelector;
 use castor_replication::driver::ReplicationHandle;
-use castor_services::roles::OperatorRoles;
-use castor_services::rules::Truth;
 use castor_sso::factors::MfaRecord;
 use castor_sso::factors::bypass_code::BypassCodeOutcome;
-use castor_sso::gate::to_principal;
 use castor_sso::mail::{AccountEvent, Notification};
-use castor_user::{TypedName, UserKey, UserName};
+use castor_user::{TypedName, UserName};
 use castor_util::clock;
 
 #[derive(Debug, Deserialize)]
@@ -44,17 +41,9 @@ pub(super) struct BypassCodeRequest {
 /// Why an operator cannot change a user's second factors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelpDeskError {
-    /// The account is the operator's own.
-    #[error("you cannot do this for your own account: ask another operator")]
-    OwnAccount,
-    /// Only an administrator may act on this user.
-    #[error("{0} has more privileges than the help desk: an administrator has to do this")]
-    PrivilegedUser(String),
-    /// The user may be an administrator.
-    #[error(
-        "Castor cannot find out now whether {0} is an administrator: try again later, or ask an administrator"
-    )]
-    RoleUnknown(String),
+    /// The operator may not act on this user.
+    #[error(transparent)]
+    Forbidden(#[from] UserAccessError),
     /// The name may belong to another account than the one that owns the factors.
     #[error(
         "the second factors under this name belong to {0}, which may be another account: give that exact name, or rename one of the users"
@@ -76,34 +65,23 @@ impl From<HelpDeskError> for DocumentChangeError {
 
 /// The message with which the help desk socket rejects other commands.
 const ALLOWED_COMMANDS: &str = "the help desk can use castor factors list, show, reset and bypass-code, castor throttle, and castor audit why";
-const MAX_INSPECTED_SESSIONS: usize = 100;
 /// The delay before each attempt to end sessions that started during a revocation.
 const SWEEP_DELAY: Duration = Duration::from_secs(5);
 const MAX_SWEEP_ATTEMPTS: usize = 12;
 
 /// Resolves the user name, and checks that the operator may reset or bypass this user's factors.
 ///
-/// *Security*: the help desk could otherwise take over an administrator's account.
-///
 /// # Errors
 /// Fails if the operator may not act on this user, the name is ambiguous, or the MFA record cannot
 /// be read.
 pub(super) async fn authorize_mfa_change(
-    admin: &Admin,
-    agent: &SupportAgent,
+    access: &mut UserAccess<'_>,
     typed_name: &TypedName,
 ) -> Result<UserName, HelpDeskError> {
-    if agent.is_help_desk {
-        match is_operator(admin, typed_name.as_str()).await {
-            _ if typed_name.key() == UserKey::new(&agent.actor.identity) => {
-                return Err(HelpDeskError::OwnAccount);
-            }
-            Some(false) => {}
-            Some(true) => return Err(HelpDeskError::PrivilegedUser(typed_name.to_string())),
-            None => return Err(HelpDeskError::RoleUnknown(typed_name.to_string())),
-        }
-    }
-    find_factor_owner(admin, typed_name).await
+    access
+        .check(UserAction::ChangeFactors, typed_name.as_str())
+        .await?;
+    find_factor_owner(access.admin, typed_name).await
 }
 
 /// Resolves a typed name to the user name of the MFA record.
@@ -158,88 +136,14 @@ async fn is_ambiguous_name(
     record.is_self_enrolled && !handle.store().sessions_of(typed_name.as_str()).is_empty()
 }
 
-/// Returns whether a user is in `console.admins` or `console.viewers`, or `None` if that cannot
-/// be determined.
-pub(super) async fn is_operator(admin: &Admin, user: &str) -> Option<bool> {
-    let config = admin.config.load_full();
-    let operators = || config.console.admins.iter().chain(&config.console.viewers);
-    let record = admin
-        .second_factors()
-        .ok()?
-        .find(&TypedName::new(user))
-        .ok()?;
-    let has_name = |name: &str| {
-        [user, record.user.as_str()]
-            .iter()
-            .any(|entry| UserKey::new(entry) == UserKey::new(name))
-    };
-    if operators().any(|entry| matches!(entry, UserSelector::Name(name) if has_name(name))) {
-        return Some(true);
-    }
-    if operators().all(|entry| matches!(entry, UserSelector::Name(_))) {
-        return Some(false);
-    }
-    let upstream_roles = admin
-        .second_factors()
-        .ok()?
-        .upstream_roles(&record.user)
-        .ok()?;
-    let is_configured = |idp: &String| {
-        config
-            .authn
-            .upstream
-            .0
-            .iter()
-            .any(|entry| entry.name == *idp && entry.grants_rights)
-    };
-    let mut granted = upstream_roles
-        .iter()
-        .filter(|(idp, _)| is_configured(idp))
-        .flat_map(|(_, granted)| granted);
-    if granted.any(|(attribute, value)| operators().any(|entry| matches!(entry, UserSelector::Attribute { attribute: a, value: v } if a == attribute && v == value))) {
-   return Some(true);
- }
-    let filter = SessionFilter {
-        user: Some(record.user.to_string()),
-        limit: Some(MAX_INSPECTED_SESSIONS),
-        ..SessionFilter::default()
-    };
-    let found = admin
-        .sessions
-        .find(&filter, SessionSelection::LastUsed)
-        .await
-        .ok()?;
-    let is_operator_in_sessions = found
-        .sessions
-        .iter()
-        .map(|session| OperatorRoles::for_user(&session.tgt.principal, &config).exceeds_help_desk())
-        .max();
-    let is_operator = match admin
-        .authenticators
-        .as_ref()?
-        .check_by_name(record.user.as_str())
-        .await
-    {
-        _ if is_operator_in_sessions == Some(Truth::True) => Truth::True,
-        AccountCheck::Allowed(account) => {
-            OperatorRoles::for_user(&to_principal(*account), &config).exceeds_help_desk()
-        }
-        // Some directories return attributes only at login, so use those of the sessions.
-        AccountCheck::Denied(_) => is_operator_in_sessions?,
-        // *Security*: the user may have become an administrator since the last login.
-        AccountCheck::Unavailable => Truth::Unknown,
-    };
-    (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
-}
-
 /// Issues a temporary bypass code. Continues if the client disconnects.
 pub(crate) async fn issue_day_bypass(
-    admin: &Admin,
-    agent: &SupportAgent,
+    access: &mut UserAccess<'_>,
     user: &TypedName,
 ) -> Result<BypassCodeOutcome, HelpDeskError> {
-    let user = authorize_mfa_change(admin, agent, user).await?;
-    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let user = authorize_mfa_change(access, user).await?;
+    let admin = access.admin.clone();
+    let actor = access.actor().clone();
     let job = tokio::spawn(async move { perform_bypass_issue(&admin, &actor, &user).await });
     let join_error =
         |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
@@ -290,12 +194,12 @@ async fn perform_bypass_issue(
 /// Revokes a temporary bypass code, and ends the sessions that were started with it. Continues if
 /// the client disconnects.
 pub(crate) async fn revoke_day_bypass(
-    admin: &Admin,
-    agent: &SupportAgent,
+    access: &mut UserAccess<'_>,
     user: &TypedName,
 ) -> Result<BypassRevocation, HelpDeskError> {
-    let user = authorize_mfa_change(admin, agent, user).await?;
-    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let user = authorize_mfa_change(access, user).await?;
+    let admin = access.admin.clone();
+    let actor = access.actor().clone();
     let job = tokio::spawn(async move { perform_bypass_revocation(&admin, &actor, &user).await });
     let join_error =
         |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
@@ -368,13 +272,15 @@ pub(super) async fn day_bypass(
             "specify the user who needs a bypass code",
         );
     }
+
+    let mut access = UserAccess::new(&admin, agent);
     if end {
-        return match revoke_day_bypass(&admin, &agent, user).await {
+        return match revoke_day_bypass(&mut access, user).await {
             Ok(revocation) => Json(revocation).into_response(),
             Err(error) => change_error_response(&error.into()),
         };
     }
-    match issue_day_bypass(&admin, &agent, user).await {
+    match issue_day_bypass(&mut access, user).await {
         Ok(BypassCodeOutcome::NoFactor) => {
             let message = format!(
                 "{user} has no second factor for a bypass code to replace. Check the spelling. If \
@@ -385,7 +291,7 @@ pub(super) async fn day_bypass(
         Ok(BypassCodeOutcome::AwaitingApproval { requested_by }) => {
             let pending = ApprovalRequired {
                 requested_by,
-                current_operator: agent.actor.identity,
+                current_operator: access.actor().identity.clone(),
             };
             Json(BypassCodeResponse {
                 issued: Some(false),

@@ -37,11 +37,13 @@ mod provider;
 pub(crate) mod refusals;
 pub(crate) mod saml;
 mod scanner;
+pub(crate) mod selection;
 pub(crate) mod services;
 mod sessions;
 pub(crate) mod throttles;
 pub(crate) mod tokens;
 mod upstreams;
+pub(crate) mod user_access;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,6 +94,7 @@ pub use capacity::run_capacity_updates;
 pub use doctor::Doctor;
 pub use lookup::ticket_handle;
 pub use saml::{SamlPreviewFn, SamlReportFn};
+pub use user_access::UserAccessError;
 
 const NO_DOCUMENTS: &str = "this node stores no definitions, settings or keys";
 
@@ -150,6 +153,9 @@ pub enum AdminError {
     /// Second factors cannot be read.
     #[error(transparent)]
     UnreadableFactors(#[from] MfaReadError),
+    /// The operator may not see or change this user.
+    #[error(transparent)]
+    Forbidden(#[from] UserAccessError),
     /// A task panicked or was canceled.
     #[error(transparent)]
     Task(#[from] JoinError),

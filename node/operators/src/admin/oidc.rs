@@ -16,6 +16,7 @@ use super::access::Actor;
 use super::api::error_response;
 use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
 use super::provider::oidc_endpoints;
+use super::selection::BodySelection;
 use castor_audit::AuditAction;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SigningKeyState;
@@ -155,7 +156,7 @@ pub(super) async fn add(
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(request): Json<OidcKeyRequest>,
+    BodySelection(Json(request)): BodySelection<Json<OidcKeyRequest>>,
 ) -> Result<Response, KeyRotationError> {
     let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
     rotation.activate(&request.kid).await?;
@@ -166,7 +167,7 @@ pub(super) async fn activate(
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(request): Json<OidcKeyRequest>,
+    BodySelection(Json(request)): BodySelection<Json<OidcKeyRequest>>,
 ) -> Result<Response, KeyRotationError> {
     let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
     rotation.retire(&request.kid).await?;

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
-use castor_api::factors::MfaUserError;
 use castor_api::refusals::{RefusalList, RefusalQuery, RefusalRecord};
 use castor_proto::ticket::TicketId;
 use castor_proto::time::WallMs;
@@ -21,13 +20,13 @@ use jiff::SignedDuration;
 
 use super::access::{Actor, SupportAgent};
 use super::api::error_response;
-use super::help_desk::is_operator;
 use super::peers::query_peers;
 use super::scanner::StoreScanner;
+use super::user_access::{UserAccess, UserAccessError, UserAction};
 use super::{Admin, AdminError};
 use castor_audit::{Audit, AuditAction, RecentRefusal, RefusalReason};
+use castor_authn::Throttle;
 use castor_authn::throttle::is_mask;
-use castor_authn::{AccountCheck, Throttle};
 use castor_cluster::peer_query::PeerQueries;
 use castor_config::LiveConfig;
 use castor_replication::driver::ReplicationHandle;
@@ -107,78 +106,38 @@ fn matches_reference(reference: &str, entry: &RecentRefusal) -> bool {
     matches_short_form || entry.request.as_deref() == Some(reference)
 }
 
-/// Returns the matching refusals of all nodes that `agent` may see, newest first. Returns
+/// Returns the matching refusals of all nodes that the operator may see, newest first. Returns
 /// `None` if a help desk query has neither a user nor a reference.
 pub(crate) async fn visible_refusals(
-    admin: &Admin,
-    agent: &SupportAgent,
+    access: &mut UserAccess<'_>,
     query: &RefusalQuery,
 ) -> Result<Option<RefusalList>, AdminError> {
-    if !agent.is_help_desk {
-        return cluster_refusals(admin, &agent.actor, query).await.map(Some);
+    if !access.is_limited(UserAction::View) {
+        return cluster_refusals(access.admin, access.actor(), query)
+            .await
+            .map(Some);
     }
     let mut selectors = [&query.user, &query.reference].into_iter().flatten();
     if selectors.all(|text| text.trim().is_empty()) {
         return Ok(None);
     }
-    let mut results = cluster_refusals(admin, &agent.actor, query).await?;
-    let mut visibility = HashMap::new();
+
+    let mut results = cluster_refusals(access.admin, access.actor(), query).await?;
     for refusal in std::mem::take(&mut results.refusals) {
-        let user = refusal.user.clone().unwrap_or_default();
-        let may_see = match visibility.get(&user) {
-            Some(cached) => *cached,
-            None => help_desk_may_see_typed_name(admin, &user).await,
+        let checked = match refusal.user.as_deref() {
+            Some(user) if !user.is_empty() && !is_mask(user) => {
+                access.check(UserAction::View, user).await
+            }
+            // Such a refusal concerns no known user.
+            _ => Ok(()),
         };
-        visibility.insert(user, may_see);
-        results.withheld |= may_see.is_none();
-        if may_see == Some(true) {
-            results.refusals.push(redact_for_help_desk(refusal));
+        match checked {
+            Ok(()) => results.refusals.push(redact_for_help_desk(refusal)),
+            Err(UserAccessError::RoleUnknown(_)) => results.withheld = true,
+            Err(_) => {}
         }
     }
     Ok(Some(results))
-}
-
-/// Returns whether the help desk may see the refusals for a name as typed at login, or `None`
-/// if that cannot be determined.
-async fn help_desk_may_see_typed_name(admin: &Admin, typed: &str) -> Option<bool> {
-    // Such refusals concern no known user.
-    if typed.is_empty() || is_mask(typed) {
-        return Some(true);
-    }
-    let config = admin.config.load_full();
-    let typed = config.authn.parse_typed_name(typed);
-    let typed = typed.as_str();
-    let mut user = typed.to_owned();
-    // Users may type an alias or another spelling of their canonical name.
-    for name in [typed, UserKey::new(typed).as_str()] {
-        if let Some(chain) = &admin.authenticators
-            && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
-        {
-            user = account.principal.name.into();
-            break;
-        }
-    }
-    is_unprivileged(admin, &user).await
-}
-
-/// Returns whether the help desk may see the sessions and refusals of this user, or `None` if
-/// that cannot be determined.
-pub(crate) async fn help_desk_may_see(admin: &Admin, user: &str) -> Option<bool> {
-    // *Security*: at login, the name in a session may resolve to another account. Neither
-    // account may be an operator's.
-    if is_unprivileged(admin, user).await? {
-        help_desk_may_see_typed_name(admin, user).await
-    } else {
-        Some(false)
-    }
-}
-
-async fn is_unprivileged(admin: &Admin, user: &str) -> Option<bool> {
-    match is_operator(admin, user).await {
-        Some(is_operator) => Some(!is_operator),
-        None => (admin.accounts.classify_unenrolled_user(user).await == MfaUserError::NoSuchUser)
-            .then_some(true),
-    }
 }
 
 async fn cluster_refusals(
@@ -502,7 +461,7 @@ pub(super) async fn list(
     Extension(agent): Extension<SupportAgent>,
     Query(query): Query<RefusalQuery>,
 ) -> Response {
-    match visible_refusals(&admin, &agent, &query).await {
+    match visible_refusals(&mut UserAccess::new(&admin, agent), &query).await {
         Ok(Some(results)) => Json(results).into_response(),
         Ok(None) => error_response(
             StatusCode::BAD_REQUEST,

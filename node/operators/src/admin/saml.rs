@@ -13,7 +13,9 @@ use serde::Deserialize;
 use super::Admin;
 use super::access::Actor;
 use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
+use super::selection::BodySelection;
 use castor_api::saml::{SamlKeyInfo, SamlKeysChanged, SamlPreview, SamlReport};
+use castor_api::selector::Selector;
 use castor_audit::AuditAction;
 use castor_cluster::documents::SAML_KEY;
 use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
@@ -54,7 +56,7 @@ pub(super) struct NewSamlKey {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SamlKeyRequest {
-    id: String,
+    id: Selector,
 }
 
 struct SamlSigningKey {
@@ -147,7 +149,7 @@ pub(super) async fn add(
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(request): Json<SamlKeyRequest>,
+    BodySelection(Json(request)): BodySelection<Json<SamlKeyRequest>>,
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
     let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
     let keys = rotation.activate(&request.id).await?;
@@ -158,7 +160,7 @@ pub(super) async fn activate(
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(request): Json<SamlKeyRequest>,
+    BodySelection(Json(request)): BodySelection<Json<SamlKeyRequest>>,
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
     let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
     let key = rotation.find_inactive(&request.id)?;

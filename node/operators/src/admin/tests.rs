@@ -451,7 +451,7 @@ async fn ending_needs_filter_and_ends_every_match() {
     for (form, code, ended) in [
         ("", 400, Value::Null),
         ("limit=5", 400, Value::Null),
-        ("usr=jane", 422, Value::Null),
+        ("usr=jane", 400, Value::Null),
         ("user=jane", 200, 3.into()),
         ("user=jane", 200, 0.into()),
     ] {
@@ -538,7 +538,7 @@ async fn throttles_are_listed_cleared_and_audited() {
     };
     for form in ["", "all=true&user=jane", "who=jane"] {
         let (code, _) = post(form).send(&socket).await;
-        assert!(code == 400 || code == 422, "{form}: {code}");
+        assert_eq!(code, 400, "{form}");
     }
     let (code, body) = post("user=jane").send(&socket).await;
     assert_eq!((code, &body["cleared"]), (200, &1.into()));

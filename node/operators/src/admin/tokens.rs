@@ -12,8 +12,10 @@ use super::api::error_response;
 use super::documents::change_error_response;
 use super::factors::check_reset_target;
 use super::help_desk::find_factor_owner;
+use super::selection::BodySelection;
 use super::{Admin, AdminError};
 use castor_api::factors::{FactorImportResult, MfaUserError};
+use castor_api::selector::Selector;
 use castor_api::tokens::{
     HardwareTokenChanged, HardwareTokenList, HardwareTokenSummary, NewHardwareToken,
 };
@@ -21,7 +23,9 @@ use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
 use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
-use castor_sso::factors::tokens::{SkippedTokens, TokenAssignmentError, TokenInventoryEntry};
+use castor_sso::factors::tokens::{
+    SkippedTokens, TokenAssignmentError, TokenImportOptions, TokenInventoryEntry,
+};
 use castor_sso::mail::{AccountEvent, Notification};
 use castor_user::{TypedName, UserName};
 use castor_util::clock;
@@ -33,14 +37,17 @@ pub(super) struct TokenImportRequest {
     tokens: Vec<NewHardwareToken>,
     #[serde(rename = "trial")]
     dry_run: bool,
+    /// Also imports tokens that were removed from the inventory.
+    #[serde(default)]
+    restore_removed: bool,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TokenChangeRequest {
-    serial: String,
+    serial: Selector,
     /// The user to whom the token is assigned.
-    user: Option<String>,
+    user: Option<Selector>,
     /// Assigns the token even if the user is unknown.
     #[serde(default)]
     force: bool,
@@ -167,7 +174,11 @@ pub(super) async fn list(
 pub(super) async fn import(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(TokenImportRequest { tokens, dry_run }): Json<TokenImportRequest>,
+    Json(TokenImportRequest {
+        tokens,
+        dry_run,
+        restore_removed,
+    }): Json<TokenImportRequest>,
 ) -> Response {
     if actor.client.is_some() {
         let message = "only the Unix socket ops.admin_socket accepts secrets";
@@ -177,9 +188,13 @@ pub(super) async fn import(
         return change_error_response(&DocumentChangeError::NotReady);
     };
     let requested = tokens.len();
+    let options = TokenImportOptions {
+        dry_run,
+        restore_removed,
+    };
     let job = tokio::spawn(async move {
         let skipped = factors
-            .import_tokens(tokens, &actor.identity, dry_run)
+            .import_tokens(tokens, &actor.identity, options)
             .await?;
         let skipped_count = skipped.existing.len() + skipped.invalid.len();
         let imported = requested.saturating_sub(skipped_count);
@@ -228,13 +243,14 @@ fn change_response(
 pub(super) async fn assign(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(TokenChangeRequest {
+    BodySelection(Form(request)): BodySelection<Form<TokenChangeRequest>>,
+) -> Response {
+    let TokenChangeRequest {
         serial,
         user,
         force,
-    }): Form<TokenChangeRequest>,
-) -> Response {
-    let user = TypedName::new(&user.unwrap_or_default());
+    } = request;
+    let user = TypedName::new(user.as_deref().unwrap_or_default());
     if user.is_empty() {
         return error_response(
             StatusCode::BAD_REQUEST,
@@ -259,7 +275,7 @@ pub(super) async fn assign(
 pub(super) async fn unassign(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(TokenChangeRequest { serial, .. }): Form<TokenChangeRequest>,
+    BodySelection(Form(TokenChangeRequest { serial, .. })): BodySelection<Form<TokenChangeRequest>>,
 ) -> Response {
     let user = match change_token(&admin, &actor, &serial, TokenOperation::Unassign).await {
         Ok(Ok(user)) => user,
@@ -282,7 +298,7 @@ pub(super) async fn unassign(
 pub(super) async fn remove(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(TokenChangeRequest { serial, .. }): Form<TokenChangeRequest>,
+    BodySelection(Form(TokenChangeRequest { serial, .. })): BodySelection<Form<TokenChangeRequest>>,
 ) -> Response {
     change(&admin, &actor, &serial, TokenOperation::Remove).await
 }

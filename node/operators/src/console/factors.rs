@@ -5,17 +5,20 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
+use super::role::hidden_user_key;
 use super::{Console, ConsolePage, SignedInRequest, USER_PATH};
-use crate::admin::SupportAgent;
+use crate::admin::AdminError;
 use crate::admin::factors::{
-    MfaResetResult, account_url, all_factors, check_record_owner, check_reset_target,
-    reset_factors, user_factors,
+    MfaResetResult, account_url, check_record_owner, check_reset_target, find_factors,
+    reset_factors,
 };
 use crate::admin::help_desk::{
     HelpDeskError, find_factor_owner, issue_day_bypass, revoke_day_bypass,
 };
 use crate::admin::tokens::{TokenOperation, change_token};
+use crate::admin::user_access::{UserAccess, UserAction};
 use castor_api::factors::MfaUserError;
+use castor_api::selector::Selector;
 use castor_cluster::documents::DocumentChangeError;
 use castor_services::factors::Factor;
 use castor_sso::factors::bypass_code::BypassCodeOutcome;
@@ -74,20 +77,20 @@ fn routes(console: &Console) -> Router<Console> {
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let user = request.query_param("user").unwrap_or_default().to_owned();
-    let (admin, actor) = (&request.site.admin, request.actor());
-    let found = match user.as_str() {
-        "" => all_factors(admin, &actor).await,
-        user => user_factors(admin, &actor, user)
-            .await
-            .map(|record| (vec![record], 0)),
-    };
-    let (records, closed) = match found {
-        Ok(found) => found,
+    let user = request.query_param("user").unwrap_or_default();
+    let searched = Some(user).filter(|user| !user.is_empty());
+    let mut access = request.user_access();
+    let list = match find_factors(&mut access, searched, MAX_ROWS).await {
+        Ok(list) => list,
+        Err(AdminError::Forbidden(error)) => {
+            let hidden = hidden_user_key(&error);
+            return request.render("factors.html", context! { user, hidden });
+        }
         Err(error) => return request.admin_error_page(&error),
     };
-    let doubt = match records.as_slice() {
-        [record] if !user.is_empty() => check_record_owner(&admin.accounts, record).await,
+
+    let doubt = match (searched, list.records.first()) {
+        (Some(_), Some(record)) => check_record_owner(&request.site.admin.accounts, record).await,
         _ => None,
     };
     let is_nobody = doubt == Some(MfaUserError::NoSuchUser);
@@ -97,25 +100,29 @@ async fn list(request: SignedInRequest) -> Response {
         // The button already explains that it only issues a bypass code.
         MfaUserError::NoFactor => None,
     });
-    if let ([record], true) = (records.as_slice(), request.query.has("reset") && !is_nobody) {
-        let row = row(&request, record);
+    if let [record] = list.records.as_slice()
+        && request.query.has("reset")
+        && !is_nobody
+    {
+        let row = row(&request, &mut access, record).await;
         return request.render("factors_sure.html", context! { row, doubt });
     }
-    // An unknown user is listed only if a bypass code was issued for the name.
-    let visible = records
-        .iter()
-        .filter(|record| !is_nobody || record.is_protected());
-    let rows = visible.take(MAX_ROWS).map(|record| row(&request, record));
-    let guarded = records.iter().filter(|record| !record.factors().is_empty());
-    let guarded = guarded.count();
+
+    let mut rows = Vec::new();
+    for record in &list.records {
+        // An unknown user is listed only if a bypass code was issued for the name.
+        if !is_nobody || record.is_protected() {
+            rows.push(row(&request, &mut access, record).await);
+        }
+    }
     request.render(
         "factors.html",
         context! {
-            rows => rows.collect::<Vec<_>>(),
-            total => records.len(),
-            guarded,
-            without => records.len() - guarded,
-            closed,
+            rows,
+            total => list.total,
+            guarded => list.enrolled,
+            without => list.total - list.enrolled,
+            closed => list.unreadable,
             user,
             doubt,
             is_nobody,
@@ -123,7 +130,17 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
+pub(super) async fn row(
+    request: &SignedInRequest,
+    access: &mut UserAccess<'_>,
+    record: &MfaRecord,
+) -> Value {
+    let may_reset = request.may_help()
+        && access
+            .check(UserAction::ChangeFactors, record.user.as_str())
+            .await
+            .is_ok();
+
     let now = request.site.sso.replica.wall_now();
     // The most common factor comes first.
     let factors = Factor::BUILT_IN.into_iter().rev().flat_map(|factor| {
@@ -148,6 +165,7 @@ pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
         day_pass.map(|bypass| context! { until => bypass.until.as_millis(), uses => bypass.uses });
     let pending_reset = record.active_reset_request(now);
     context! {
+        may_reset,
         user => record.user.as_str(),
         mark => record.fingerprint(),
         factors => factors.collect::<Vec<_>>(),
@@ -164,20 +182,15 @@ pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
 }
 
 impl SignedInRequest {
-    fn support_agent(&self) -> SupportAgent {
-        SupportAgent {
-            actor: self.actor(),
-            is_help_desk: !self.role.is_admin(),
-        }
-    }
-
-    /// Returns the user in the form and the path to return to. Rejects an empty name and the
-    /// operator's own: an attacker at the operator's browser could otherwise take over the account.
+    /// Returns the user in the form and the path to return to. Rejects the operator's own name: an
+    /// attacker at the operator's browser could otherwise take over the account.
     fn target_user(&self) -> Result<(TypedName, String), Box<Response>> {
         let user = self.form.single("user").ok().flatten().unwrap_or_default();
-        let user = TypedName::new(user);
+        let user: Selector = user.parse().map_err(|_| Box::new(self.bad_request()))?;
+        let user = TypedName::new(&user);
+
         let return_path = format!("{USER_PATH}?user={}", form::encode(user.as_str()));
-        if user.is_empty() || user.key() == self.session.tgt.principal.name.key() {
+        if user.key() == self.session.tgt.principal.name.key() {
             Err(Box::new(self.flash_error(&return_path, "factors_own", &[])))
         } else {
             Ok((user, return_path))
@@ -186,15 +199,13 @@ impl SignedInRequest {
 
     /// Redirects with a message that explains the error.
     fn help_desk_error(&self, return_path: &str, error: &HelpDeskError) -> Response {
-        let (key, name) = match error {
-            HelpDeskError::OwnAccount => ("factors_own", None),
-            HelpDeskError::PrivilegedUser(name) => ("factors_operator", Some(name)),
-            HelpDeskError::RoleUnknown(name) => ("factors_unclear", Some(name)),
-            HelpDeskError::AmbiguousName(name) => ("factors_namesake", Some(name)),
-            HelpDeskError::Refused(error) => return self.change_error(return_path, error),
-        };
-        let name = name.map(|name| ("name", name.clone()));
-        self.flash_error(return_path, key, name.as_slice())
+        match error {
+            HelpDeskError::Forbidden(error) => self.flash_forbidden(return_path, error),
+            HelpDeskError::AmbiguousName(name) => {
+                self.flash_error(return_path, "factors_namesake", &[("name", name.clone())])
+            }
+            HelpDeskError::Refused(error) => self.change_error(return_path, error),
+        }
     }
 
     fn change_error(&self, return_path: &str, error: &DocumentChangeError) -> Response {
@@ -237,7 +248,7 @@ async fn reset(request: SignedInRequest) -> Response {
     ) {
         return request.flash_error(&return_path, "factors_nobody", &[]);
     }
-    match reset_factors(admin, &request.support_agent(), user, expected_version).await {
+    match reset_factors(&mut request.user_access(), user, expected_version).await {
         Ok(MfaResetResult::Conflict) => request.flash_error(&return_path, "factors_changed", &name(user.as_str())),
         Ok(MfaResetResult::AwaitingApproval(_)) => request.flash_success(&return_path, "factors_waits", &name(user.as_str())),
         Ok(MfaResetResult::Done {
@@ -261,9 +272,9 @@ async fn day_bypass(request: SignedInRequest) -> Response {
         Ok(target) => target,
         Err(response) => return *response,
     };
-    let (admin, name) = (&request.site.admin, [("name", user.to_string())]);
+    let name = [("name", user.to_string())];
     if request.form.has("end") {
-        return match revoke_day_bypass(admin, &request.support_agent(), user).await {
+        return match revoke_day_bypass(&mut request.user_access(), user).await {
             Ok(ended) if ended.sessions_left => {
                 request.flash_error(&return_path, "factors_pass_partly", &name)
             }
@@ -271,7 +282,7 @@ async fn day_bypass(request: SignedInRequest) -> Response {
             Err(error) => request.help_desk_error(&return_path, &error),
         };
     }
-    match issue_day_bypass(admin, &request.support_agent(), user).await {
+    match issue_day_bypass(&mut request.user_access(), user).await {
         Ok(BypassCodeOutcome::Issued {
             code,
             until,

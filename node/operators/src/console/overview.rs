@@ -11,7 +11,7 @@ use minijinja::{Value, context};
 use super::{Console, ConsolePage, SignedInRequest};
 use crate::admin::activity::{ClusterActivity, MIN_NOTABLE_LAG_MS, MinuteActivity, STEP_MS};
 use crate::admin::doctor::cluster_diagnostics;
-use crate::admin::throttles::{ThrottleQuery, find_throttles};
+use crate::admin::throttles::count_blocked;
 use crate::site::chart::{Chart, ChartKind, Series};
 use castor_api::doctor::{self, CheckOutcome, ClusterDiagnostics};
 use castor_api::status::{LinkStatus, MemberStatus, NodeStatus, node_sort_key};
@@ -41,11 +41,10 @@ fn routes(console: &Console) -> Router<Console> {
 
 async fn show(request: SignedInRequest) -> Response {
     let admin = &request.site.admin;
-    let blocked = ThrottleQuery::default();
     let (collected, activity, throttled) = tokio::join!(
         cluster_diagnostics(admin),
         admin.activity.collect(),
-        find_throttles(admin, &blocked)
+        count_blocked(admin)
     );
     let collected = match collected {
         Ok(collected) => collected,
@@ -71,7 +70,7 @@ async fn show(request: SignedInRequest) -> Response {
             findings => findings.unwrap_or_default(),
             crash_safety => diagnostics.status.crash_safety().map(|safety| Value::from(Serde(safety))),
             sessions,
-            throttled => throttled.ok().map(|counters| counters.len()),
+            throttled => throttled.ok(),
             logins => count_context(&activity, |minute| minute.logins),
             refusals => count_context(&activity, |minute| minute.refusals),
             lag_chart => lag_chart(&members, &activity),

@@ -11,7 +11,7 @@ use minijinja::{Value, context};
 use super::{Console, ConsolePage, SignedInRequest};
 use crate::admin::events::find_definition;
 use crate::admin::refusals::visible_refusals;
-use crate::admin::{Admin, AdminError, SupportAgent};
+use crate::admin::{Admin, AdminError};
 use castor_api::refusals::{RefusalList, RefusalQuery, RefusalRecord};
 use castor_authn::throttle::is_mask;
 use castor_services::ServiceRegistry;
@@ -63,11 +63,7 @@ async fn list(request: SignedInRequest) -> Response {
         limit: Some(MAX_REFUSALS),
         ..RefusalQuery::default()
     };
-    let agent = SupportAgent {
-        actor: request.actor(),
-        is_help_desk: !request.role.can_view_all,
-    };
-    let results = match visible_refusals(&request.site.admin, &agent, &query).await {
+    let results = match visible_refusals(&mut request.user_access(), &query).await {
         Ok(results) => results,
         Err(error) => return request.admin_error_page(&error),
     };

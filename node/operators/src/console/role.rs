@@ -7,6 +7,8 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::{Console, PAGES, SignedInRequest, USER_PATH, factors, refusals, throttled};
+use crate::admin::SupportAgent;
+use crate::admin::user_access::{UserAccess, UserAccessError};
 use crate::site::render::SiteRenderer;
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form};
@@ -85,6 +87,43 @@ impl ConsoleRole {
             .contains(&path),
             WriteAccess::Full => true,
         }
+    }
+}
+
+impl SignedInRequest {
+    /// Returns the check that decides which users this operator may see and change.
+    pub(super) fn user_access(&self) -> UserAccess<'_> {
+        let agent = SupportAgent {
+            actor: self.actor(),
+            can_view_all: self.role.can_view_all,
+            can_change_all: self.role.is_admin(),
+        };
+        UserAccess::new(&self.site.admin, agent)
+    }
+
+    /// Returns whether the operator may submit the help desk's forms for at least some users.
+    pub(super) fn may_help(&self) -> bool {
+        self.role.write_access != WriteAccess::ReadOnly
+    }
+
+    /// Redirects with a message that explains why a change was refused.
+    pub(super) fn flash_forbidden(&self, return_path: &str, error: &UserAccessError) -> Response {
+        let (key, name) = match error {
+            UserAccessError::OwnAccount => ("factors_own", None),
+            UserAccessError::PrivilegedUser(name) => ("factors_operator", Some(name)),
+            UserAccessError::RoleUnknown(name) => ("factors_unclear", Some(name)),
+            UserAccessError::Unidentified => ("throttled_unidentified", None),
+        };
+        let name = name.map(|name| ("name", name.clone()));
+        self.flash_error(return_path, key, name.as_slice())
+    }
+}
+
+/// Returns the key of the message that a page shows in place of a user's data.
+pub(super) fn hidden_user_key(error: &UserAccessError) -> &'static str {
+    match error {
+        UserAccessError::PrivilegedUser(_) => "user_operator",
+        _ => "user_unclear",
     }
 }
 
@@ -193,7 +232,7 @@ impl Site for Console {
         context! {
             places => pages.collect::<Vec<_>>(),
             may_change => request.role.is_admin(),
-            may_help => request.role.write_access != WriteAccess::ReadOnly,
+            may_help => request.may_help(),
             sees_all => request.role.can_view_all,
         }
     }

@@ -185,8 +185,12 @@ pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
 
 /// `POST /console/sessions/end`: ends the session `handle`, or all sessions of `user`.
 async fn end(request: SignedInRequest) -> Response {
-    let param = |name| request.form.single(name).ok().flatten().map(str::to_owned);
-    let (handle, user) = (param("handle"), param("user"));
+    let (handle, user) = match request.selectors(["handle", "user"], &["back", "user_page"]) {
+        Ok([None, None]) => return request.bad_request(),
+        Ok([handle, user]) => (handle.map(String::from), user.map(String::from)),
+        Err(response) => return *response,
+    };
+
     let filter = SessionFilter {
         user: user.clone().filter(|_| handle.is_none()),
         handle,
@@ -198,10 +202,9 @@ async fn end(request: SignedInRequest) -> Response {
     } else {
         PATH
     };
-    let return_path = format!("{page}?{}", param("back").unwrap_or_default());
-    if filter.is_empty() {
-        return request.flash_success(&return_path, "sessions_none", &[]);
-    }
+    let back = request.form.single("back").ok().flatten();
+    let return_path = format!("{page}?{}", back.unwrap_or_default());
+
     let ended = match resolve_and_end_sessions(&request.site.admin, &request.actor(), filter).await
     {
         Ok((ended, _)) => ended,

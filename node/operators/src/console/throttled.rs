@@ -4,10 +4,11 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
+use super::role::hidden_user_key;
 use super::{Console, ConsolePage, SignedInRequest, USER_PATH};
-use crate::admin::throttles::{
-    ThrottleQuery, audit_throttle_search, clear_throttles, find_throttles,
-};
+use crate::admin::AdminError;
+use crate::admin::throttles::{ThrottleQuery, ThrottleSelection, clear_throttles, find_throttles};
+use crate::admin::user_access::{UserAccess, UserAction};
 use castor_authn::throttle::{ThrottleCounter, ThrottleScope};
 use castor_proto::time::WallMs;
 use castor_web::form;
@@ -46,35 +47,55 @@ fn routes(console: &Console) -> Router<Console> {
 
 async fn list(request: SignedInRequest) -> Response {
     let param = |name| request.query_param(name).map(str::to_owned);
-    let (user, address) = (param("user"), param("address"));
     let query = ThrottleQuery {
-        user: user.clone(),
-        address: address.clone(),
+        user: param("user"),
+        address: param("address"),
         all: request.query.has("all"),
         ..ThrottleQuery::default()
     };
-    let admin = &request.site.admin;
-    audit_throttle_search(&admin.accounts, &admin.audit, &request.actor(), &query).await;
-    let counters = match find_throttles(admin, &query).await {
-        Ok(counters) => counters,
+
+    let mut access = request.user_access();
+    let results = match find_throttles(&mut access, &query, MAX_ROWS).await {
+        Ok(found) => {
+            let rows = rows(&request, &mut access, &found.counters).await;
+            context! { rows, total => found.total }
+        }
+        Err(AdminError::Forbidden(error)) => context! { hidden => hidden_user_key(&error) },
         Err(error) => return request.admin_error_page(&error),
     };
-    let rows: Vec<Value> = counters.iter().take(MAX_ROWS).map(row).collect();
+
     request.render(
         "throttled.html",
         context! {
-            rows,
-            total => counters.len(),
             all => query.all,
             is_on => request.site.sso.throttle.is_enabled(),
-            user => user.unwrap_or_default(),
-            address => address.unwrap_or_default(),
+            user => query.user.unwrap_or_default(),
+            address => query.address.unwrap_or_default(),
+            ..results
         },
     )
 }
 
-pub(super) fn row(counter: &ThrottleCounter) -> Value {
+pub(super) async fn rows(
+    request: &SignedInRequest,
+    access: &mut UserAccess<'_>,
+    counters: &[ThrottleCounter],
+) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for counter in counters {
+        let may_clear = request.may_help()
+            && access
+                .check_counter(UserAction::ClearThrottle, counter)
+                .await
+                .is_ok();
+        rows.push(row(counter, may_clear));
+    }
+    rows
+}
+
+fn row(counter: &ThrottleCounter, may_clear: bool) -> Value {
     context! {
+        may_clear,
         handle => counter.handle.as_str(),
         by_address => counter.scope == ThrottleScope::Address,
         by_code => counter.scope == ThrottleScope::Code,
@@ -88,24 +109,27 @@ pub(super) fn row(counter: &ThrottleCounter) -> Value {
     }
 }
 
-/// `POST /console/throttled/free`: clears the counter `handle`. If the field `back` names a user,
-/// redirects to that user's page.
+/// `POST /console/throttled/free`: clears the counter `handle`. The field `user` identifies its
+/// owner, whose name is not stored. If the field `back` names a user, redirects to that user's page.
 async fn clear(request: SignedInRequest) -> Response {
-    let Ok(Some(handle)) = request.form.single("handle") else {
-        return request.flash_success(PATH, "throttled_none", &[]);
-    };
-    let query = ThrottleQuery {
-        handle: Some(handle.to_owned()),
-        ..ThrottleQuery::default()
+    let selection = match request.selectors(["handle", "user"], &["back"]) {
+        Ok([None, _]) => return request.bad_request(),
+        Ok([handle, user]) => ThrottleSelection {
+            handle,
+            user,
+            ..ThrottleSelection::default()
+        },
+        Err(response) => return *response,
     };
     let return_path = match request.form.single("back") {
         Ok(Some(user)) => format!("{USER_PATH}?user={}", form::encode(user)),
         _ => PATH.to_owned(),
     };
-    let actor = request.actor();
-    match clear_throttles(&request.site.admin, &actor, &query).await {
+
+    match clear_throttles(&mut request.user_access(), selection).await {
         Ok(0) => request.flash_success(&return_path, "throttled_none", &[]),
         Ok(_) => request.flash_success(&return_path, "throttled_freed", &[]),
+        Err(AdminError::Forbidden(error)) => request.flash_forbidden(&return_path, &error),
         Err(error) => request.admin_error_page(&error),
     }
 }

@@ -12,6 +12,7 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
+use super::role::hidden_user_key;
 use super::{
     Console, ConsolePage, SignedInRequest, USER_PATH, events, factors, refusals, sessions,
     throttled,
@@ -19,9 +20,10 @@ use super::{
 use crate::admin::events::{EventQuery, search_events};
 use crate::admin::factors::user_factors;
 use crate::admin::lookup::audit_session_search;
-use crate::admin::refusals::{help_desk_may_see, visible_refusals};
-use crate::admin::throttles::{ThrottleQuery, audit_throttle_search, find_throttles};
-use crate::admin::{SessionFilter, SessionMatches, SessionSelection, SupportAgent};
+use crate::admin::refusals::visible_refusals;
+use crate::admin::throttles::{ThrottleQuery, find_throttles};
+use crate::admin::user_access::UserAction;
+use crate::admin::{SessionFilter, SessionMatches, SessionSelection};
 use castor_api::factors::MfaUserError;
 use castor_api::refusals::{RefusalList, RefusalQuery};
 use castor_audit::AuditAction;
@@ -73,15 +75,12 @@ async fn show(request: SignedInRequest) -> Response {
         Err(error) => return request.admin_error_page(&error),
     };
     let user = filter.user.as_deref().unwrap_or(typed);
-    let may_see = if request.role.can_view_all {
-        Some(true)
-    } else {
-        help_desk_may_see(admin, user).await
-    };
-    if may_see != Some(true) {
-        let hidden = may_see.map_or("user_unclear", |_| "user_operator");
+    let mut access = request.user_access();
+    if let Err(error) = access.check(UserAction::View, user).await {
+        let hidden = hidden_user_key(&error);
         return request.render("user.html", context! { typed, hidden });
     }
+
     // Failed logins are recorded under the typed name, which may be an alias of the account.
     let mut names = vec![user];
     if request
@@ -96,22 +95,26 @@ async fn show(request: SignedInRequest) -> Response {
     {
         names.push(typed);
     }
-    let actor = request.actor();
+
     // Each part may wait for a directory or a node.
     let (check, refusals, throttled, factors, sessions, events) = tokio::join!(
         request.site.sso.authn.check_by_name(user),
         list_refusals(&request, &names),
         list_throttled(&request, &names),
-        user_factors(admin, &actor, user),
+        user_factors(&mut access, user),
         find_sessions(&request, &filter),
         list_events(&request, user),
     );
     let account = account_status_key(&request, user, &check).await;
     let profile = describe_profile(&request, user, &check, sessions.as_ref());
     let sessions = sessions.map(|found| list_sessions(&request, &found));
-    let factors = factors.ok().map(|record| {
-        context! { rows => vec![factors::row(&request, &record)] }
-    });
+    let factors = match factors {
+        Ok(record) => {
+            let row = factors::row(&request, &mut access, &record).await;
+            Some(context! { rows => vec![row] })
+        }
+        Err(_) => None,
+    };
     request.render(
         "user.html",
         context! { typed, user, account, profile, refusals, throttled, factors, sessions, events },
@@ -229,10 +232,7 @@ fn rejection_key(rejection: AuthnRejection) -> &'static str {
 
 /// Like the other `list_` functions, returns `None` if the data is unavailable.
 async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Value> {
-    let agent = SupportAgent {
-        actor: request.actor(),
-        is_help_desk: !request.role.can_view_all,
-    };
+    let mut access = request.user_access();
     let mut merged = RefusalList::default();
     for name in names {
         let query = RefusalQuery {
@@ -240,7 +240,7 @@ async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Valu
             limit: Some(refusals::MAX_REFUSALS),
             ..RefusalQuery::default()
         };
-        let results = visible_refusals(&request.site.admin, &agent, &query).await;
+        let results = visible_refusals(&mut access, &query).await;
         let results = results.ok()??;
         merged.refusals.extend(results.refusals);
         merged.silent_nodes.extend(results.silent_nodes);
@@ -256,22 +256,24 @@ async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Valu
 }
 
 async fn list_throttled(request: &SignedInRequest, names: &[&str]) -> Option<Value> {
-    let (admin, mut counters) = (&request.site.admin, Vec::new());
+    let mut access = request.user_access();
+    let mut counters = Vec::new();
     for name in names {
         let query = ThrottleQuery {
             user: Some((*name).to_owned()),
             all: true,
             ..ThrottleQuery::default()
         };
-        audit_throttle_search(&admin.accounts, &admin.audit, &request.actor(), &query).await;
-        counters.extend(find_throttles(admin, &query).await.ok()?);
+        let found = find_throttles(&mut access, &query, usize::MAX).await.ok()?;
+        counters.extend(found.counters);
     }
     // Active throttles come first, so that they are not truncated.
     counters.sort_by_key(|counter| counter.blocked_until.is_none());
-    Some(context! {
-        rows => counters.iter().take(MAX_ROWS).map(throttled::row).collect::<Vec<_>>(),
-        more => counters.len().saturating_sub(MAX_ROWS),
-    })
+    let more = counters.len().saturating_sub(MAX_ROWS);
+    counters.truncate(MAX_ROWS);
+
+    let rows = throttled::rows(request, &mut access, &counters).await;
+    Some(context! { rows, more })
 }
 
 async fn list_events(request: &SignedInRequest, user: &str) -> Option<Value> {

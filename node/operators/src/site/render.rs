@@ -231,6 +231,7 @@ impl<S: Site> SignedInRequest<S> {
             AdminError::Starting
             | AdminError::Replication(_)
             | AdminError::UnreadableFactors(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_now"),
+            AdminError::Forbidden(_) => (StatusCode::FORBIDDEN, "failed"),
             AdminError::Task(_) | AdminError::LookupsClosed(_) => {
                 tracing::error!(error = admin_error.to_string(), "a request failed");
                 (StatusCode::INTERNAL_SERVER_ERROR, "failed")

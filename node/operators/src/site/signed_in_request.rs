@@ -21,6 +21,7 @@ use super::sign_in::{LoginRequirement, PagePath};
 use super::site_cookie::{self, SiteCookie};
 use super::{Site, VerifiedForm, csrf};
 use crate::admin::Actor;
+use castor_api::selector::Selector;
 use castor_server::Peer;
 use castor_sso::gate::{self, SiteSession};
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
@@ -139,6 +140,39 @@ impl<S: Site> SignedInRequest<S> {
     /// because it only selects what is shown.
     pub(crate) fn query_param(&self, name: &'static str) -> Option<&str> {
         self.query.single(name).ok().flatten().map(str::trim)
+    }
+
+    /// Returns the form fields `names`, which select what to end, delete or change. `others` are the
+    /// further fields of this form.
+    ///
+    /// # Errors
+    /// Responds with 400 to a selector that is blank or repeated, and to an unknown field, because
+    /// ignoring either could widen the selection.
+    pub(crate) fn selectors<const N: usize>(
+        &self,
+        names: [&'static str; N],
+        others: &[&str],
+    ) -> Result<[Option<Selector>; N], Box<Response>> {
+        let is_known = |field: &str| {
+            names.contains(&field)
+                || others.contains(&field)
+                || [csrf::FIELD, "what"].contains(&field)
+        };
+        if !self.form.iter().all(|(field, _)| is_known(field)) {
+            return Err(Box::new(self.bad_request()));
+        }
+
+        let selectors = names.map(|name| self.form.single(name).ok()??.parse().ok());
+        let mut pairs = names.iter().zip(&selectors);
+        if pairs.any(|(name, selector)| selector.is_none() && self.form.has(name)) {
+            return Err(Box::new(self.bad_request()));
+        }
+        Ok(selectors)
+    }
+
+    /// Refuses a form that no page of the site sends.
+    pub(crate) fn bad_request(&self) -> Response {
+        self.context().error(ErrorPageKind::BadRequest)
     }
 
     /// Adds the refreshed cookie to the response, if there is one.

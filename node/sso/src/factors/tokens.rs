@@ -55,6 +55,15 @@ struct StoredToken {
     used_at: WallMs,
 }
 
+/// How tokens are imported.
+#[derive(Clone, Copy, Debug)]
+pub struct TokenImportOptions {
+    /// Changes nothing.
+    pub dry_run: bool,
+    /// Also imports tokens that were removed from the inventory, which may be lost or stolen.
+    pub restore_removed: bool,
+}
+
 /// The tokens that an import skipped.
 #[derive(Debug, Default)]
 pub struct SkippedTokens {
@@ -160,7 +169,7 @@ impl MfaManager {
         &self,
         tokens: Vec<NewHardwareToken>,
         author: &str,
-        dry_run: bool,
+        options: TokenImportOptions,
     ) -> Result<SkippedTokens, DocumentChangeError> {
         self.require_token_support()?;
         self.require_voters()?;
@@ -185,6 +194,14 @@ impl MfaManager {
                     "{serial}: is already imported with another secret. If this one is correct, \
                      remove the other first"
                 )),
+                None if stamp.is_some() && !options.restore_removed => {
+                    let versions = self.documents.versions().read();
+                    let remover = versions.latest(&id).map(|version| version.author());
+                    skipped.invalid.push(format!(
+                        "{serial}: {} has removed it from the inventory. To add it again, repeat with --yes",
+                        remover.unwrap_or_default()
+                    ));
+                }
                 None if is_duplicate => skipped.invalid.push(format!("{serial}: is named twice")),
                 None if serial.is_empty() || serial.chars().count() > MAX_SERIAL_CHARS => {
                     let message =
@@ -212,7 +229,7 @@ impl MfaManager {
                 }
             }
         }
-        if !dry_run && !changes.is_empty() {
+        if !options.dry_run && !changes.is_empty() {
             let saved = self.documents.commit(changes, author).await?;
             self.documents.confirm_write(&saved.stored_on).await?;
         }

@@ -4,6 +4,7 @@ mod access;
 mod changes;
 mod events;
 mod pages;
+mod roles;
 mod service_secrets;
 mod services;
 mod settings;

@@ -5,13 +5,12 @@ use castor_api::refusals::RefusalList;
 
 use super::bypass_codes::request_bypass_code;
 use super::{
-    CASUSER, PROFESSOR, enroll_totp, mfa_record, open_account_page, start_cluster,
+    CASUSER, PROFESSOR, enroll_totp, fail_login, mfa_record, open_account_page, start_cluster,
     start_cluster_with,
 };
-use crate::util::cluster::TestNode;
+use crate::util::ClusterOptions;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
-use crate::util::{Browser, ClusterOptions};
 
 #[tokio::test]
 async fn help_desk_sees_only_its_own_pages() {
@@ -58,19 +57,6 @@ async fn help_desk_sees_only_its_own_pages() {
         1,
         "a bypass code removes no factor"
     );
-}
-
-async fn fail_login(node: &TestNode, name: &str) {
-    let login = "/cas/login?service=https://portal.example.edu/home";
-    let mut browser = Browser::new();
-    let execution = browser.get(&node.router, login).await.execution();
-    let fields = [
-        ("username", name),
-        ("password", "wrong"),
-        ("execution", &execution),
-        ("_eventId", "submit"),
-    ];
-    browser.post(&node.router, login, &fields).await;
 }
 
 #[tokio::test]
@@ -142,7 +128,9 @@ async fn help_desk_cannot_reset_administrator() {
         enroll_totp(node, "casuser", "Phone").await;
         let mut agent = browser().with_header("accept-language", language);
         let routers = [&node.router];
-        let path = "/cas/console/factors?user=CasUser&reset=true";
+        // Only the page of an ordinary user has the form.
+        enroll_totp(node, "jdoe7", "Phone").await;
+        let path = "/cas/console/factors?user=jdoe7&reset=true";
         let page = open_as(&mut agent, &routers, path, PROFESSOR).await;
         let action = "/cas/console/factors/reset";
         let token = hidden_field(&page, action, "token").to_owned();

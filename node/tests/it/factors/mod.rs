@@ -96,6 +96,19 @@ pub(crate) async fn enroll_totp(node: &TestNode, user: &str, name: &str) -> Totp
     }
 }
 
+pub(crate) async fn fail_login(node: &TestNode, name: &str) {
+    let login = "/cas/login?service=https://portal.example.edu/home";
+    let mut browser = Browser::new();
+    let execution = browser.get(&node.router, login).await.execution();
+    let fields = [
+        ("username", name),
+        ("password", "wrong"),
+        ("execution", &execution),
+        ("_eventId", "submit"),
+    ];
+    browser.post(&node.router, login, &fields).await;
+}
+
 /// Waits for the background task of a login, after which the user's factors follow a rename.
 pub(crate) async fn wait_until_bound(node: &TestNode, user: &str) {
     let factors = node.sso.factors.as_ref().unwrap();
@@ -103,7 +116,7 @@ pub(crate) async fn wait_until_bound(node: &TestNode, user: &str) {
     crate::util::cluster::wait_until("the record is indexed by account id", is_bound).await;
 }
 
-fn mfa_record(node: &TestNode, user: &str) -> MfaRecord {
+pub(crate) fn mfa_record(node: &TestNode, user: &str) -> MfaRecord {
     node.sso
         .factors
         .as_ref()

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use axum::Router;
 
 use crate::util::TestCluster;
+use crate::util::route_paths;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/proxies.md");
 const TABLE_HEADER: &str = "| paths | used by | open to |\n|---|---|---|\n";
@@ -120,14 +121,10 @@ impl PathGroup {
     }
 }
 
-/// axum has no API to list routes, but its `Debug` output names each as `RouteId(7): "/path"`.
 fn list_paths(router: &Router) -> BTreeSet<String> {
-    let text = format!("{router:?}");
-    let (routes, _fallbacks) = text.split_once("fallback_router").unwrap();
-    let route = regex::Regex::new(r#"RouteId\(\d+\): "([^"]+)""#).unwrap();
-    let paths = route.captures_iter(routes).map(|captures| {
-        let tree = TREES.iter().find(|tree| captures[1].starts_with(**tree));
-        tree.map_or_else(|| captures[1].to_owned(), |tree| format!("{tree}*"))
+    let paths = route_paths(router).into_iter().map(|path| {
+        let tree = TREES.iter().find(|tree| path.starts_with(**tree));
+        tree.map_or(path, |tree| format!("{tree}*"))
     });
     paths.collect()
 }

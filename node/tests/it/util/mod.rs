@@ -18,3 +18,12 @@ pub(crate) use browser::{Browser, TestResponse};
 pub(crate) use callback::PgtCallback;
 pub(crate) use cas_fixture::CasFixture;
 pub(crate) use cluster::{ClusterOptions, TestCluster, TestNode};
+
+/// axum has no API to list routes, but its `Debug` output names each as `RouteId(7): "/path"`.
+pub(crate) fn route_paths(router: &axum::Router) -> Vec<String> {
+    let text = format!("{router:?}");
+    let (routes, _fallbacks) = text.split_once("fallback_router").unwrap();
+    let route = regex::Regex::new(r#"RouteId\(\d+\): "([^"]+)""#).unwrap();
+    let paths = route.captures_iter(routes);
+    paths.map(|captures| captures[1].to_owned()).collect()
+}

@@ -17,7 +17,7 @@ pub(crate) struct AdminRouters {
     /// The administration socket.
     pub(super) socket: Router,
     /// The help desk socket.
-    pub(super) help_desk: Router,
+    pub(crate) help_desk: Router,
 }
 
 /// The listener and credentials that a request uses.

@@ -15,6 +15,7 @@ use crate::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use crate::table::{self, Column, cell, sanitize};
 use crate::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::factors::FactorImportResult;
+use castor_api::selector::Selector;
 use castor_api::tokens::{HardwareTokenChanged, HardwareTokenList, HardwareTokenSummary};
 use castor_config::source::read_bounded;
 use castor_util::formatting::pluralize;
@@ -60,9 +61,9 @@ enum TokensCommand {
     #[command(alias = "give")]
     Assign {
         /// Serial number printed on the token.
-        serial: String,
+        serial: Selector,
         /// User name.
-        user: String,
+        user: Selector,
         /// Assigns the token even if the user is unknown to Castor.
         #[arg(long)]
         force: bool,
@@ -88,7 +89,7 @@ enum TokensCommand {
 #[derive(Debug, Args)]
 struct SerialArgs {
     /// Serial number printed on the token.
-    serial: String,
+    serial: Selector,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -122,6 +123,9 @@ struct ImportTokensArgs {
     /// Shows what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Also imports tokens that an operator has removed from the inventory.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -141,8 +145,8 @@ pub(super) fn run(args: &TokensArgs) -> CommandResult {
             json,
         } => {
             let mut pairs = vec![
-                ("serial", Some(serial.clone())),
-                ("user", Some(user.clone())),
+                ("serial", Some(serial.to_string())),
+                ("user", Some(user.to_string())),
             ];
             pairs.push(("force", force.then(|| "true".to_owned())));
             let response = AdminClient::new(node)?
@@ -168,7 +172,7 @@ pub(super) fn run(args: &TokensArgs) -> CommandResult {
 }
 
 fn post_action(args: &SerialArgs, action: &str) -> Result<Value, CommandError> {
-    let form = encode_form(&[("serial", Some(args.serial.clone()))]);
+    let form = encode_form(&[("serial", Some(args.serial.to_string()))]);
     let path = format!("/admin/v1/factors/tokens/{action}");
     Ok(AdminClient::new(&args.node)?.post(&path, form)?)
 }
@@ -247,7 +251,11 @@ fn import(args: &ImportTokensArgs) -> CommandResult {
     let client = AdminClient::new(&args.node)?;
     let (mut imported, mut existing) = (0, Vec::new());
     for batch in parsed.tokens.chunks(TOKENS_PER_REQUEST) {
-        let body = json!({ "tokens": batch, "trial": args.dry_run });
+        let mut body = json!({ "tokens": batch, "trial": args.dry_run });
+        // An older node refuses this field.
+        if args.yes {
+            body["restore_removed"] = true.into();
+        }
         let response = client.post_json("/admin/v1/factors/tokens/import", &body)?;
         let batch: FactorImportResult = parse_response(&response)?;
         imported += batch.imported;

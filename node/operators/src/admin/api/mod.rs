@@ -42,6 +42,7 @@ impl AdminError {
             | Self::Starting
             | Self::Replication(_)
             | Self::UnreadableFactors(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::Task(_) | Self::LookupsClosed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         error_response(code, self.to_string())

@@ -5,16 +5,31 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
 use castor_replication::driver::ReplicationHandle;
 use http::StatusCode;
+use serde::Deserialize;
 
 use super::error_response;
 use crate::admin::Admin;
 use crate::admin::access::Actor;
 use crate::admin::lookup::{audit_session_search, resolve_and_end_sessions, ticket_handle};
+use crate::admin::selection::BodySelection;
 use crate::admin::sessions::{SessionFilter, SessionSelection, StoredSession, TerminationResult};
+use castor_api::selector::Selector;
 use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
 use castor_audit::AuditAction;
 use castor_cluster::tickets::OfflineAccess;
 use castor_util::clock;
+
+/// Selects the sessions to end. The fields are those of [`SessionFilter`].
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct EndSessionsRequest {
+    handle: Option<Selector>,
+    user: Option<Selector>,
+    service: Option<Selector>,
+    address: Option<Selector>,
+    older_than: Option<u64>,
+    limit: Option<usize>,
+}
 
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,
@@ -67,8 +82,17 @@ pub(in crate::admin) async fn show(
 pub(in crate::admin) async fn end(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(filter): Form<SessionFilter>,
+    BodySelection(Form(request)): BodySelection<Form<EndSessionsRequest>>,
 ) -> Response {
+    let filter = SessionFilter {
+        handle: request.handle.map(Into::into),
+        user: request.user.map(Into::into),
+        service: request.service.map(Into::into),
+        address: request.address.map(Into::into),
+        older_than: request.older_than,
+        limit: request.limit,
+        ..SessionFilter::default()
+    };
     if filter.is_empty() {
         return error_response(
             StatusCode::BAD_REQUEST,

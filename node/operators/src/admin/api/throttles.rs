@@ -7,14 +7,15 @@ use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
 use http::StatusCode;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error_response;
 use crate::admin::Admin;
-use crate::admin::access::Actor;
-use crate::admin::throttles::{
-    ThrottleQuery, audit_throttle_search, clear_throttles, find_throttles,
-};
+use crate::admin::access::SupportAgent;
+use crate::admin::selection::{BodySelection, QuerySelection};
+use crate::admin::throttles::{ThrottleQuery, ThrottleSelection, clear_throttles, find_throttles};
+use crate::admin::user_access::UserAccess;
 use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 use castor_authn::throttle::ThrottleCounter;
 use castor_proto::time::WallMs;
@@ -43,20 +44,17 @@ fn throttle_info(counter: &ThrottleCounter) -> ThrottleInfo {
 /// `GET /admin/v1/throttles`.
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
+    Extension(agent): Extension<SupportAgent>,
     Query(filter): Query<ThrottleQuery>,
 ) -> Response {
-    audit_throttle_search(&admin.accounts, &admin.audit, &actor, &filter).await;
-    match find_throttles(&admin, &filter).await {
-        Ok(counters) => {
-            let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-            Json(ThrottleList {
-                enabled: Some(admin.throttle.is_enabled()),
-                throttles: counters.iter().take(limit).map(throttle_info).collect(),
-                more: counters.len() > limit,
-            })
-            .into_response()
-        }
+    let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
+    match find_throttles(&mut UserAccess::new(&admin, agent), &filter, limit).await {
+        Ok(found) => Json(ThrottleList {
+            enabled: Some(admin.throttle.is_enabled()),
+            throttles: found.counters.iter().map(throttle_info).collect(),
+            more: found.total > limit,
+        })
+        .into_response(),
         Err(error) => error.to_response(),
     }
 }
@@ -64,20 +62,24 @@ pub(in crate::admin) async fn list(
 /// `POST /admin/v1/throttles/clear`.
 pub(in crate::admin) async fn clear(
     State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
-    Form(filter): Form<ThrottleQuery>,
+    Extension(agent): Extension<SupportAgent>,
+    BodySelection(Form(selection)): BodySelection<Form<ThrottleSelection>>,
 ) -> Response {
-    if filter.has_selector() == filter.all {
+    if selection.has_selector() == selection.all {
         return error_response(
             StatusCode::BAD_REQUEST,
             "specify which throttles to clear: handle, user, address, or all=true",
         );
     }
-    clear_matching(&admin, &actor, &filter).await
+    clear_matching(&admin, agent, selection).await
 }
 
-async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) -> Response {
-    match clear_throttles(admin, actor, filter).await {
+async fn clear_matching(
+    admin: &Admin,
+    agent: SupportAgent,
+    selection: ThrottleSelection,
+) -> Response {
+    match clear_throttles(&mut UserAccess::new(admin, agent), selection).await {
         Ok(cleared) => Json(ThrottlesCleared { cleared }).into_response(),
         Err(error) => error.to_response(),
     }
@@ -87,13 +89,12 @@ async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) ->
 /// `ThrottledSubmission`.
 pub(in crate::admin) async fn list_for_actuator(
     State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
+    Extension(agent): Extension<SupportAgent>,
 ) -> Response {
-    let filter = ThrottleQuery::default();
-    audit_throttle_search(&admin.accounts, &admin.audit, &actor, &filter).await;
-    match find_throttles(&admin, &filter).await {
-        Ok(counters) => {
-            let rows = counters.iter().take(MAX_LIMIT).map(to_submission);
+    let mut access = UserAccess::new(&admin, agent);
+    match find_throttles(&mut access, &ThrottleQuery::default(), MAX_LIMIT).await {
+        Ok(found) => {
+            let rows = found.counters.iter().map(to_submission);
             Json(rows.collect::<Vec<Value>>()).into_response()
         }
         Err(error) => error.to_response(),
@@ -115,14 +116,27 @@ fn to_submission(counter: &ThrottleCounter) -> Value {
     })
 }
 
+/// The parameters of Apereo's endpoint that do not narrow the selection.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct ClearAllQuery {
+    clear: Option<bool>,
+}
+
 /// `DELETE /cas/actuator/throttles`: clears all throttles.
 pub(in crate::admin) async fn clear_all(
     State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
+    Extension(agent): Extension<SupportAgent>,
+    QuerySelection(query): QuerySelection<ClearAllQuery>,
 ) -> Response {
-    let filter = ThrottleQuery {
+    if query.clear == Some(false) {
+        let message = "clear=false is not supported: this request clears all throttles, and expired ones need no clearing";
+        return error_response(StatusCode::BAD_REQUEST, message);
+    }
+
+    let selection = ThrottleSelection {
         all: true,
-        ..ThrottleQuery::default()
+        ..ThrottleSelection::default()
     };
-    clear_matching(&admin, &actor, &filter).await
+    clear_matching(&admin, agent, selection).await
 }

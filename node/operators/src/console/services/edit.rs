@@ -392,7 +392,15 @@ impl SignedInRequest {
         };
         // Use a separate task, so that the change is audited even if the browser disconnects.
         let job = tokio::spawn(async move {
-            apply_changes(&admin.services, &admin.audit, &documents, &actor, changes).await
+            apply_changes(
+                &admin.services,
+                &admin.audit,
+                &documents,
+                &actor,
+                None,
+                changes,
+            )
+            .await
         });
         let saved = job.await;
         saved.map_err(|error| DocumentChangeError::Rejected(error.to_string()))?
