@@ -77,7 +77,11 @@ const COMMANDS_THAT_SELECT_NO_CHANGE: [&str; 29] = [
 ];
 
 /// The arguments of other commands that are values, and select nothing.
-const ARGUMENTS_THAT_SELECT_NOTHING: [&str; 2] = ["factors import key_host", "settings set value"];
+const ARGUMENTS_THAT_SELECT_NOTHING: [&str; 3] = [
+    "factors import key_host",
+    "journal discard set",
+    "settings set value",
+];
 
 /// A new argument fails here unless it is a `Selector`, or is in one of the lists above.
 #[test]

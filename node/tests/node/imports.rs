@@ -170,26 +170,3 @@ fn outdated_settings_do_not_undo_a_restriction() {
     assert_eq!(cli.run_ok(&["settings", "get", "http.rest"]), "false\n");
     assert_eq!(import(&["--yes"]).code, 0);
 }
-
-#[test]
-fn seed_file_does_not_bring_back_a_removed_token() {
-    let cli = OperatorCli::start();
-    cli.dir.write(
-        "tokens.csv",
-        "T1,3132333435363738393031323334353637383930\n",
-    );
-    let file = cli.dir.path_string("tokens.csv");
-    let import = ["factors", "tokens", "import", &file];
-    cli.run_ok(&import);
-    cli.run_ok(&["factors", "tokens", "remove", "T1"]);
-
-    let refused = cli.run(&import);
-    assert!(
-        refused.code == 1 && refused.stderr.contains("has removed it"),
-        "{refused:?}"
-    );
-    assert!(!cli.run_ok(&["factors", "tokens", "list"]).contains("T1"));
-
-    cli.run_ok(&[&import[..], &["--yes"]].concat());
-    assert!(cli.run_ok(&["factors", "tokens", "list"]).contains("T1"));
-}

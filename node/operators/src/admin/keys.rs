@@ -12,9 +12,11 @@ use serde::Deserialize;
 use super::Admin;
 use super::access::Actor;
 use super::api::{NodeRequest, error_response};
+use super::selection::BodySelection;
 use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
 use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
 use castor_api::members::BanResponse;
+use castor_api::selector::Selector;
 use castor_audit::AuditAction;
 use castor_cluster::keys::KeyChangeError;
 use castor_cluster::keys::state::parse_key_id;
@@ -23,7 +25,7 @@ use castor_util::clock;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveKeyRequest {
-    id: String,
+    id: Selector,
     #[serde(default)]
     force: bool,
 }
@@ -148,7 +150,7 @@ pub(super) async fn rotate_data_key(
 pub(super) async fn remove(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(RemoveKeyRequest { id, force }): Form<RemoveKeyRequest>,
+    BodySelection(Form(RemoveKeyRequest { id, force })): BodySelection<Form<RemoveKeyRequest>>,
 ) -> Response {
     let Some(id) = parse_key_id(&id) else {
         return key_error_response(KeyChangeError::UnknownKey);

@@ -73,7 +73,7 @@ const SOCKET_ROUTES: &[(&str, Rule)] = &[
     ("/status", AnyRole),
     ("/factors", Shows("", "Phone of USER")),
     ("/factors", Shows("user=USER", "Phone of USER")),
-    ("/refusals", Shows("user=USER", "\"user\":\"USER\"")),
+    ("/refusals", Shows("user=USER", "\"person\":\"USER\"")),
     ("/throttles", Shows("all=true", "HANDLE")),
     ("/throttles", Shows("all=true&user=USER", "HANDLE")),
     ("/throttles", Shows("all=true&handle=HANDLE", "HANDLE")),

@@ -65,6 +65,24 @@ async fn verify_code(node: &TestNode, user: &str, code: &str, attempt: &str) -> 
 }
 
 #[tokio::test]
+async fn import_brings_back_removed_token_only_on_request() {
+    let cluster = start_cluster(&[]).await;
+    let node = &cluster.nodes[0];
+    let tokens = json!([{ "serial": "T1", "token": token_spec(6, 30, "SHA-1") }]);
+    import(node, tokens.clone()).await;
+    assert_eq!(tokens_request(node, "/remove", "serial=T1").await.0, 200);
+
+    let response = import(node, tokens.clone()).await;
+    let reason = response["refused"][0].as_str().unwrap();
+    assert!(reason.starts_with("T1: root has removed it"), "{reason}");
+    assert_eq!(tokens_request(node, "", "").await.1["tokens"], json!([]));
+
+    let body = json!({ "tokens": tokens, "trial": false, "restore_removed": true });
+    let (_, response) = tokens_request(node, "/import", &body.to_string()).await;
+    assert_eq!(response["taken"], 1, "{response}");
+}
+
+#[tokio::test]
 async fn token_moves_with_mfa_record() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
