@@ -60,6 +60,7 @@ fn start(settings: &str) -> (DemoCluster, tempfile::TempDir) {
     std::fs::write(services.path().join("Attributes-7001.json"), DEFINITION).expect("write a file");
     let folder = services.path().display().to_string();
     let demo = DemoCluster::start_with(&[
+        "--tls",
         "--services",
         &folder,
         "--set",
