@@ -140,6 +140,8 @@ impl TestDatabase {
             "--auth-root-authentication-method=normal",
         ])
         .arg(format!("--datadir={}", path("data")))
+        // A starting server deletes all temporary tables in this folder, even those of another server.
+        .arg(format!("--tmpdir={}", path("")))
         .args(user);
         assert_success(
             init.output()
@@ -158,6 +160,7 @@ impl TestDatabase {
             .args(user);
         for (option, file) in [
             ("datadir", "data"),
+            ("tmpdir", ""),
             ("socket", "socket"),
             ("pid-file", "pid"),
             ("init-file", "sql"),
