@@ -1,6 +1,7 @@
 //! `castor config check|show|confirm|reference|import`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -12,6 +13,7 @@ use super::{CommandError, CommandResult, confirm, import, print, print_json, pri
 use castor_api::settings::RunningConfig;
 use castor_config::{self as config, reference};
 use castor_preflight as preflight;
+use castor_services::definition::DefinitionReport;
 use castor_services::file;
 use castor_util::clock::{Clock, Rng};
 use castor_util::formatting::pluralize;
@@ -117,6 +119,25 @@ fn theme_warnings(inputs: &preflight::NodeInputs) -> Vec<String> {
     unknown.collect()
 }
 
+/// Returns a warning for each name of a source, an IdP or Duo that matches nothing, but does not
+/// disable its service.
+fn name_warnings(inputs: &preflight::NodeInputs) -> Vec<String> {
+    let names = inputs.services.names();
+    let mut warnings = Vec::new();
+
+    for service in inputs.services.registry().snapshot().iter() {
+        let mut report = DefinitionReport::default();
+        names.resolve(&mut Arc::clone(service), &mut report);
+        warnings.extend(
+            report
+                .warnings
+                .iter()
+                .map(|warning| format!("service {:?}: {warning}", service.name)),
+        );
+    }
+    warnings
+}
+
 pub(super) fn run(args: ConfigArgs) -> CommandResult {
     match args.command {
         ConfigCommand::Check { source } => {
@@ -125,7 +146,10 @@ pub(super) fn run(args: ConfigArgs) -> CommandResult {
             for warning in preflight::warnings(&inputs.loaded) {
                 print_stderr(&format!("warning: {warning}"));
             }
-            for warning in theme_warnings(&inputs) {
+            for warning in theme_warnings(&inputs)
+                .into_iter()
+                .chain(name_warnings(&inputs))
+            {
                 print_stderr(&format!("warning: {warning}"));
             }
             // Only warn: one defunct SP must not block the installation of a node.

@@ -64,6 +64,9 @@ section! {
         /// written in the file. Names that differ only in case must be typed exactly. Must be the
         /// same on every node.
         ignore_case: bool = "false", Shared;
+        /// A further name by which service definitions can refer to the users file, such as the
+        /// name of the handler in Apereo CAS whose users it has. Must be the same on every node.
+        name: Option<String> = "", Restart;
     }
 }
 
@@ -77,6 +80,9 @@ section! {
         /// HTTPS URL to which Castor posts the user name and password of users that no other source
         /// knows. `outbound.ca_file`, `outbound.proxy` and `outbound.timeout` apply.
         url: Option<String> = "", Restart;
+        /// A further name by which service definitions can refer to the REST service, such as the
+        /// name of its handler in Apereo CAS. Must be the same on every node.
+        name: Option<String> = "", Restart;
     }
 }
 

@@ -14,7 +14,7 @@ use toml::de::{DeTable, DeValue};
 use super::renames::{display_name, stored_key};
 use super::schema::ConfigProblem;
 use castor_util::files;
-use castor_util::text::{decode, look_alike_hint};
+use castor_util::text::{decode, edit_distance, look_alike_hint};
 
 /// The size limit for configuration and secret files.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -470,28 +470,6 @@ fn longest_prefix_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str
     };
     let candidates = known_keys.iter().map(String::as_str).filter(is_prefix);
     candidates.max_by_key(|candidate| candidate.len())
-}
-
-/// Returns the number of insertions, deletions, substitutions and transpositions that turn `a` into
-/// `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut previous_row: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut next = vec![i + 1];
-        for (j, y) in b.iter().enumerate() {
-            let mut cost = (row[j] + usize::from(x != y)).min(row[j + 1] + 1);
-            cost = cost.min(next[j] + 1);
-            if i > 0 && j > 0 && *x == b[j - 1] && a[i - 1] == *y {
-                cost = cost.min(previous_row[j - 1] + 1);
-            }
-            next.push(cost);
-        }
-        previous_row = std::mem::replace(&mut row, next);
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -487,7 +487,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use castor_services::file::ServiceFolder;
+    use castor_services::file::scan_folder;
     use castor_util::clock::Clock;
 
     const PORTS: AppPorts = AppPorts {
@@ -642,11 +642,9 @@ mod tests {
         let demo = Fixture::new(&["--services", &supplied.path().display().to_string()]);
         let services_dir = demo.dir.path().join("services");
         write_services(demo.dir.path(), &demo.args, PORTS).unwrap();
-        let count = || {
-            ServiceFolder::open(services_dir.clone())
-                .map(|folder| folder.registry().snapshot().len())
-        };
-        assert_eq!(count().unwrap(), 7);
+        let scan = scan_folder(&services_dir);
+        assert!(scan.is_valid(), "{scan:?}");
+        assert_eq!(scan.files.len(), 7);
     }
 
     #[test]

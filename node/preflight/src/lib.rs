@@ -35,6 +35,7 @@ use castor_config::{ClusterConfig, Config, LoadedConfig};
 use castor_outbound::OutboundTrust;
 use castor_server::tls;
 use castor_services::file::ServiceFolder;
+use castor_services::names::ConfiguredNames;
 use castor_upstream::UpstreamProvider;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
@@ -185,7 +186,7 @@ fn load_tls(config: &Config, clock: &Clock) -> Result<Option<tls::TlsIdentity>, 
 
 fn load_services(config: &Config) -> Result<ServiceFolder, StartupProblem> {
     let folder = &config.services.folder;
-    ServiceFolder::open(folder.clone()).map_err(|error| {
+    ServiceFolder::open(folder.clone(), ConfiguredNames::new(config)).map_err(|error| {
         let message = format!("services.folder: {}", join_lines(&error.to_string()));
         StartupProblem::new(message, [folder.as_path()])
     })

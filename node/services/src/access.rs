@@ -2,14 +2,19 @@
 //!
 //! Access is checked when a ticket is issued and again when it is validated. As in Apereo CAS,
 //! request rules apply to the sender: the browser at issue, and the service at validation.
+//! Attribute rules see the user's attributes, and also those that the release policy makes.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use castor_oidc::claims::ClaimMapping;
 use castor_proto::time::WallMs;
 use castor_user::{UnknownCause, User};
 use http::HeaderMap;
 
+use super::RegisteredService;
 use super::pattern::Pattern;
+use super::release::DerivedAttribute;
 use super::rules::{AttributeCondition, Truth};
 use super::upstream::UpstreamPolicy;
 
@@ -86,6 +91,8 @@ pub struct AttributeRule {
     pub attribute: String,
     /// Alternative patterns.
     pub patterns: Vec<Pattern>,
+    /// The values that the release policy adds to the attribute, if it adds any.
+    pub derived: Option<Arc<DerivedAttribute>>,
 }
 
 /// Matches if a pattern is found in a part of the request.
@@ -160,32 +167,48 @@ impl AccessStrategy {
         }
     }
 
-    pub(crate) fn conditions(&self) -> Vec<AttributeCondition<'_>> {
+    /// Returns the attribute rules of all members.
+    pub(crate) fn attribute_rules(&self) -> Vec<&AttributeRule> {
+        match self {
+            Self::Rules(rules) => rules.required.iter().chain(&rules.rejected).collect(),
+            Self::Chain { members, .. } => members.iter().flat_map(Self::attribute_rules).collect(),
+        }
+    }
+
+    fn attribute_rules_mut(&mut self) -> Vec<&mut AttributeRule> {
         match self {
             Self::Rules(rules) => rules
                 .required
-                .iter()
-                .chain(&rules.rejected)
-                .flat_map(AttributeRule::conditions)
+                .iter_mut()
+                .chain(&mut rules.rejected)
                 .collect(),
-            Self::Chain { members, .. } => members.iter().flat_map(Self::conditions).collect(),
+            Self::Chain { members, .. } => members
+                .iter_mut()
+                .flat_map(Self::attribute_rules_mut)
+                .collect(),
         }
+    }
+
+    pub(crate) fn conditions(&self) -> Vec<AttributeCondition<'_>> {
+        let mut conditions = Vec::new();
+        for rule in self.attribute_rules() {
+            conditions.extend(rule.conditions());
+            if let Some(derived) = &rule.derived {
+                conditions.extend(derived.conditions(&rule.patterns));
+            }
+        }
+        conditions
     }
 
     /// Finds an attribute that a rule needs and the session lacks, and returns it with the cause.
     pub fn find_unknown(&self, principal: &User) -> Option<(&str, UnknownCause)> {
-        let mut undecided = self
-            .conditions()
-            .into_iter()
-            .filter(|condition| condition.evaluate_with_method(principal) == Truth::Unknown);
-        undecided.find_map(|condition| {
-            Some((
-                condition.attribute(),
-                principal
-                    .attributes
-                    .find_unknown(condition.attribute())?
-                    .cause,
-            ))
+        let rules = self.attribute_rules().into_iter();
+        let mut undecided = rules.filter(|rule| rule.evaluate(principal) == Truth::Unknown);
+
+        undecided.find_map(|rule| {
+            let own = principal.attributes.find_unknown(&rule.attribute);
+            own.map(|unknown| (rule.attribute.as_str(), unknown.cause))
+                .or_else(|| rule.derived.as_ref()?.find_unknown(principal))
         })
     }
 
@@ -285,6 +308,17 @@ impl AccessStrategy {
     }
 }
 
+impl RegisteredService {
+    /// Lets the access rules see the attributes that the release policy and the OIDC scopes make.
+    pub(crate) fn derive_rule_attributes(&mut self, claims: &ClaimMapping) {
+        let mut access = std::mem::take(&mut self.access);
+        for rule in access.attribute_rules_mut() {
+            rule.derived = DerivedAttribute::trace(self, claims, &rule.attribute).map(Arc::new);
+        }
+        self.access = access;
+    }
+}
+
 impl AccessRules {
     fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
         self.enabled
@@ -321,10 +355,14 @@ impl AttributeRule {
     }
 
     fn evaluate(&self, principal: &User) -> Truth {
-        Truth::any(
-            self.conditions()
-                .map(|condition| condition.evaluate_with_method(principal)),
-        )
+        let own = self
+            .conditions()
+            .map(|condition| condition.evaluate_with_method(principal));
+        let derived = self
+            .derived
+            .iter()
+            .map(|derived| derived.evaluate(&self.patterns, principal));
+        Truth::any(own.chain(derived))
     }
 }
 

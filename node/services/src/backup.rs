@@ -18,6 +18,7 @@ use super::file::{
     DefinitionLoadError, LoadedDefinitions, list_definitions, load_with_history, parse_file,
 };
 use super::history::{DefinitionsByPath, FolderHistory, MissingDefinitions};
+use super::names::ConfiguredNames;
 use super::stored::{StoredDefinition, StoredDefinitions};
 use castor_util::files::{self, PRIVATE};
 
@@ -36,6 +37,7 @@ pub fn load_with_backup(
     folder: &Path,
     backup_root: &Path,
     stored: Vec<StoredDefinition>,
+    names: &ConfiguredNames,
 ) -> Result<(LoadedDefinitions, io::Result<MissingDefinitions>), DefinitionLoadError> {
     let (backup, mut history) = (
         DefinitionBackup::new(folder, backup_root),
@@ -51,7 +53,7 @@ pub fn load_with_backup(
     }
     let mut stored_set = StoredDefinitions::default();
     stored_set.set(stored);
-    let loaded = load_with_history(folder, &mut stored_set, &mut history)?;
+    let loaded = load_with_history(folder, &mut stored_set, &mut history, names)?;
     Ok((loaded, missing.map(|_| history.missing(folder))))
 }
 

@@ -62,6 +62,8 @@ pub struct JsonMember {
     pub node: JsonNode,
     /// Whether this member replaced an earlier one with the same key.
     pub is_duplicate: bool,
+    /// Whether nothing follows the key. YAML allows that, and reads it as `null`.
+    pub is_blank: bool,
 }
 
 impl JsonValue {
@@ -254,6 +256,7 @@ impl<'a> HjsonParser<'a> {
                 line,
                 node,
                 is_duplicate,
+                is_blank: false,
             });
             self.parse_separator('}', '{', open_line)?;
         }

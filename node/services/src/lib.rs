@@ -5,6 +5,7 @@
 //! - [`definition`] parses one service definition, using [`json`], [`yaml`] and [`pattern`] (Java
 //!   regular expressions).
 //! - [`mod@file`] loads a folder of definitions, and [`stored`] adds those stored in the cluster.
+//! - [`names`] resolves what definitions refer to in the configuration.
 //! - [`history`] and [`backup`] keep definitions active when their files vanish or become
 //!   unreadable.
 //!
@@ -48,6 +49,7 @@ pub mod json;
 pub mod key;
 pub mod last_use;
 pub mod mistakes;
+pub mod names;
 pub mod oidc;
 mod overlap;
 pub mod participation;

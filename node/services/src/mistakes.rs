@@ -24,7 +24,8 @@ pub fn find_mistakes(service: &RegisteredService) -> Vec<DefinitionDiagnostic> {
         scopes.map(|text| to_warning("scopes", &text)),
         check_attribute_names(service).map(|text| to_warning(RELEASE_POLICY, &text)),
     ];
-    found.into_iter().flatten().collect()
+    let found = found.into_iter().flatten();
+    found.chain(service.name_warnings.iter().cloned()).collect()
 }
 
 /// Returns the mistakes, and also what is unusual but may be intended.

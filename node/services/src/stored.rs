@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::definition::{DefinitionDiagnostic, DefinitionOutline, DefinitionReport};
 use super::file::{DefinitionFile, parse_and_load_keys};
 use super::json;
-use super::mistakes::find_warnings;
+use super::names::ConfiguredNames;
 
 /// A definition from the documents of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,8 +58,12 @@ impl StoredDefinition {
     ///
     /// # Errors
     /// Returns all errors, one per line.
-    pub fn validate(&self) -> Result<Vec<DefinitionDiagnostic>, StoredDefinitionError> {
-        let file = self.parse();
+    pub fn validate(
+        &self,
+        names: &ConfiguredNames,
+    ) -> Result<Vec<DefinitionDiagnostic>, StoredDefinitionError> {
+        let mut file = self.parse();
+        file.resolve_names(names);
         if !file.report.errors.is_empty() {
             return Err(StoredDefinitionError::Invalid(file.report.errors));
         }
@@ -67,13 +71,9 @@ impl StoredDefinition {
         if id.as_ref() != Some(&self.key) {
             return Err(StoredDefinitionError::IdMismatch(self.key.clone()));
         }
-        let mut warnings = file.report.warnings;
-        warnings.extend(
-            file.service
-                .iter()
-                .flat_map(|service| find_warnings(service)),
-        );
-        Ok(warnings)
+
+        file.add_mistakes();
+        Ok(file.report.warnings)
     }
 }
 

@@ -8,6 +8,12 @@ use http::HeaderMap;
 
 use super::access::AccessRequest;
 use super::definition::{DefinitionReport, RegisteredService};
+use super::names::ConfiguredNames;
+
+/// Returns the names of a configuration that has only the users file.
+pub(super) fn default_names() -> ConfiguredNames {
+    ConfiguredNames::new(&castor_config::Config::defaults().unwrap())
+}
 
 /// Returns a minimal definition with `extra` members. In an `@class`, a leading `P` abbreviates
 /// `org.apereo.cas.services.`.

@@ -11,9 +11,12 @@ const MAX_DEPTH: usize = 32;
 
 /// Returns whether YAML text looks like a service definition.
 pub(super) fn is_definition(text: &str) -> bool {
-    ["!<org.apereo.cas", "!<org.jasig.cas", "@class"]
+    let has_class = ["!<org.apereo.cas", "!<org.jasig.cas", "@class"]
         .iter()
-        .any(|marker| text.contains(marker))
+        .any(|marker| text.contains(marker));
+
+    // A definition with a misspelled `@class` must be refused, or a broader one would take its URLs.
+    has_class || (text.contains("RegisteredService") && text.contains("serviceId"))
 }
 
 /// Parses exactly one document.
@@ -154,6 +157,7 @@ impl<'a> YamlReader<'a> {
                 (_, line) => return Err(syntax_error(line, "is not a plain key")),
             };
             let (event, value_line) = self.next_event()?;
+            let is_blank = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text.is_empty());
             let node = self.read_node(event, value_line, depth + 1)?;
             let previous = members.iter().position(|member| member.key == key);
             let is_duplicate = previous.map(|index| members.remove(index)).is_some();
@@ -162,6 +166,7 @@ impl<'a> YamlReader<'a> {
                 line,
                 node,
                 is_duplicate,
+                is_blank,
             });
         }
     }
@@ -187,6 +192,7 @@ fn build_object(mut members: Vec<JsonMember>, class: Option<String>, line: u32) 
             line,
             node: JsonNode { line, value },
             is_duplicate: false,
+            is_blank: false,
         };
         members.insert(0, class);
     }

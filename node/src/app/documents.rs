@@ -238,7 +238,7 @@ fn validate_definitions(
         if let Some(text) = change.content.as_deref() {
             let (key, text) = (key.clone(), text.into());
             let definition = StoredDefinition { key, text };
-            match definition.validate() {
+            match definition.validate(&folder.names()) {
                 Ok(warnings) => {
                     let describe = |text| format!("warning: definition {}: {text}", definition.key);
                     notes.extend(warnings.iter().map(describe));

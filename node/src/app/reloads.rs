@@ -16,6 +16,7 @@ use castor_ops::reload::Reloader;
 use castor_outbound::OutboundTrust;
 use castor_preflight::{self as preflight, NodeInputs};
 use castor_server::tls::TlsIdentity;
+use castor_services::names::ConfiguredNames;
 
 /// Builds the reloader. The configuration is reloaded first, because the rest depends on it.
 pub(super) fn build_reloader(inputs: &NodeInputs, components: &NodeComponents) -> Reloader {
@@ -45,7 +46,9 @@ pub(super) fn build_reloader(inputs: &NodeInputs, components: &NodeComponents) -
     add_account_sources(&mut reloader, inputs, components);
     let (services, documents) = (Arc::clone(&inputs.services), components.documents.clone());
     let monitor = components.missing_entries.clone();
+    let live = components.config.clone();
     reloader.add("services", [services.path().to_owned()], move || {
+        services.set_names(ConfiguredNames::new(&live.load()));
         if let Some(documents) = &documents {
             load_definitions(&documents.versions().read(), &services);
         }

@@ -1,4 +1,4 @@
-//! Decodes text files that editors have saved as UTF-8 or UTF-16.
+//! Decodes text files that editors have saved as UTF-8 or UTF-16, and finds typing mistakes.
 //!
 //! The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Anything else
 //! must be valid UTF-8. Code pages are never guessed.
@@ -103,6 +103,30 @@ fn decode_utf16(bytes: &[u8], encoding: &'static Encoding) -> Result<String, Tex
     let text = text.filter(|text| !text.contains('\0'));
     text.map(Cow::into_owned)
         .ok_or(TextDecodeError::InvalidUtf16)
+}
+
+/// Returns the number of insertions, deletions, substitutions and transpositions that turn `a` into
+/// `b`.
+pub fn edit_distance(a: &str, b: &str) -> usize {
+    let a: Vec<char> = a.chars().collect();
+    let b: Vec<char> = b.chars().collect();
+
+    let mut previous_row: Vec<usize> = Vec::new();
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.iter().enumerate() {
+        let mut next = vec![i + 1];
+        for (j, y) in b.iter().enumerate() {
+            let mut cost = (row[j] + usize::from(x != y)).min(row[j + 1] + 1);
+            cost = cost.min(next[j] + 1);
+            if i > 0 && j > 0 && *x == b[j - 1] && a[i - 1] == *y {
+                cost = cost.min(previous_row[j - 1] + 1);
+            }
+            next.push(cost);
+        }
+        previous_row = std::mem::replace(&mut row, next);
+    }
+
+    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

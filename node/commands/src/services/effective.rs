@@ -21,6 +21,7 @@ use castor_proto::time::WallMs;
 use castor_services::backup::{BACKUP_FOLDER, load_with_backup};
 use castor_services::file::LoadedDefinitions;
 use castor_services::history::MissingDefinitions;
+use castor_services::names::ConfiguredNames;
 use castor_services::stored::StoredDefinition;
 use castor_user::User;
 use castor_util::formatting::pluralize;
@@ -50,7 +51,7 @@ pub(super) fn load_services(
     };
     let ids: HashSet<String> = stored.iter().map(|document| document.key.clone()).collect();
     let backup_dir = config.node.state_folder.join(BACKUP_FOLDER);
-    let loaded = load_with_backup(folder, &backup_dir, stored);
+    let loaded = load_with_backup(folder, &backup_dir, stored, &ConfiguredNames::new(config));
     let (loaded, missing) = loaded.map_err(CommandError::usage)?;
     match missing {
         Ok(missing) => {

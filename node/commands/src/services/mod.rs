@@ -6,7 +6,7 @@ pub(super) mod metadata;
 mod stored;
 mod version_marker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -15,13 +15,13 @@ use serde_json::{Value, json};
 use super::client::{AdminClient, NodeArgs, UnsupportedByNodeError};
 use super::source::ConfigSourceArgs;
 use super::table::{format_table, sanitize};
-use super::{CommandError, CommandResult, print, print_json};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::services::{ServiceList, ServiceSummary};
 use castor_config as config;
 use castor_services::definition::{DefinitionDiagnostic, DefinitionOutline, ServiceProtocol};
 use castor_services::differences::find_differences;
 use castor_services::file::{self, DefinitionFile, DefinitionLoadError, FolderScan};
-use castor_services::mistakes::find_warnings;
+use castor_services::names::{ConfiguredNames, list_references};
 use castor_util::formatting::pluralize;
 
 const MAX_PATTERN_CHARS: usize = 60;
@@ -60,18 +60,13 @@ enum ServicesCommand {
     /// what behaves differently from Apereo CAS.
     #[command(
         after_help = "Examples:\n  castor services check /etc/castor/services\n  castor services check ./from-apereo \
-        --json\n\n\
+        --config ./castor.toml --strict\n\n\
         Exits with 1 if a definition is rejected or there are no definitions. A node uses the \
         remaining definitions, and denies access to the services that a rejected definition \
-        matches."
+        matches. The names of sources, IdPs and Duo in the definitions are compared with the \
+        configuration. No node needs to be running."
     )]
-    Check {
-        /// Directory with the service definitions.
-        folder: PathBuf,
-        /// Prints JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    Check(CheckArgs),
     /// Shows which service definition applies to a URL, which others also match, and what the
     /// service receives.
     #[command(
@@ -127,6 +122,20 @@ enum ServicesCommand {
     Export(stored::ExportServicesArgs),
 }
 
+#[derive(Debug, Args)]
+struct CheckArgs {
+    /// Directory with the service definitions.
+    folder: PathBuf,
+    #[command(flatten)]
+    source: ConfigSourceArgs,
+    /// Also exits with 1 if a definition has a warning.
+    #[arg(long)]
+    strict: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
 pub(super) fn run(args: &ServicesArgs) -> CommandResult {
     match &args.command {
         ServicesCommand::Find(args) => find::run(args),
@@ -149,7 +158,7 @@ pub(super) fn run(args: &ServicesArgs) -> CommandResult {
         ServicesCommand::Restore(args) => stored::restore(args),
         ServicesCommand::Import(args) => stored::import(args),
         ServicesCommand::Export(args) => stored::export(args),
-        ServicesCommand::Check { folder, json } => check(folder, *json),
+        ServicesCommand::Check(args) => check(args),
     }
 }
 
@@ -253,12 +262,10 @@ fn outline_cells(outline: &DefinitionOutline) -> [String; 4] {
 fn scan_folder(folder: &Path) -> FolderScan {
     let mut scan = file::scan_folder(folder);
     for file in &mut scan.files {
+        file.add_mistakes();
         let service = file.service.as_ref();
         if service.is_none() {
             file.report.error(0, "", file::UNKNOWN_URLS_MESSAGE);
-        }
-        if let Some(service) = service {
-            file.report.warnings.extend(find_warnings(service));
         }
         if let Some(message) = service.and_then(|service| metadata::find_problem(service)) {
             file.report.warn(0, "metadataLocation", &message);
@@ -267,20 +274,62 @@ fn scan_folder(folder: &Path) -> FolderScan {
     scan
 }
 
-fn check(folder: &Path, json: bool) -> CommandResult {
-    let scan = scan_folder(folder);
-    if json {
-        print_json(&render_json(folder, &scan))?;
-    } else {
-        print(&render_text(folder, &scan))?;
+/// Compares the names in the definitions with the configuration. Says so if there is none, as on a
+/// build server.
+fn resolve_names(scan: &mut FolderScan, source: &ConfigSourceArgs) -> CommandResult {
+    let services = scan.files.iter().filter_map(|file| file.service.as_deref());
+    let references: BTreeSet<&str> = services.flat_map(list_references).collect();
+    if references.is_empty() {
+        return Ok(());
     }
+
+    let names = match config::load(&source.clone().into_sources()) {
+        Ok(loaded) => ConfiguredNames::new(&loaded.config),
+        Err(_) if source.config == Path::new(config::DEFAULT_FILE) => {
+            print_stderr(&sanitize(&format!(
+                "these names were not checked, because {} cannot be loaded: {}. A node may refuse a \
+                 definition whose names match nothing; pass the node's configuration with --config",
+                source.config.display(),
+                Vec::from_iter(references).join(", ")
+            )));
+            return Ok(());
+        }
+        Err(error) => return Err(CommandError::usage(error)),
+    };
+
+    for file in &mut scan.files {
+        file.resolve_names(&names);
+    }
+    Ok(())
+}
+
+fn check(args: &CheckArgs) -> CommandResult {
+    let mut scan = scan_folder(&args.folder);
+    resolve_names(&mut scan, &args.source)?;
+
+    if args.json {
+        print_json(&render_json(&args.folder, &scan))?;
+    } else {
+        print(&render_text(&args.folder, &scan))?;
+    }
+
     if scan.is_valid() {
-        return if scan.files.is_empty() {
-            Err(anyhow::anyhow!("no definitions: a node would refuse every service").into())
-        } else {
-            Ok(())
+        let with_warnings = scan
+            .files
+            .iter()
+            .filter(|file| !file.report.warnings.is_empty());
+        return match with_warnings.count() {
+            _ if scan.files.is_empty() => {
+                Err(anyhow::anyhow!("no definitions: a node would refuse every service").into())
+            }
+            count @ 1.. if args.strict => {
+                let subject = pluralize(count, "definition has", "definitions have");
+                Err(anyhow::anyhow!("{subject} warnings, which --strict does not allow").into())
+            }
+            _ => Ok(()),
         };
     }
+
     let refused = scan.files.iter().filter(|f| !f.report.errors.is_empty());
     let message = match (refused.count(), scan.files.len()) {
         (0, _) => "the folder is refused".to_owned(),
@@ -435,6 +484,18 @@ fn render_json(folder: &Path, scan: &FolderScan) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check(folder: &Path, json: bool) -> CommandResult {
+        super::check(&CheckArgs {
+            folder: folder.to_owned(),
+            source: ConfigSourceArgs {
+                config: config::DEFAULT_FILE.into(),
+                set: Vec::new(),
+            },
+            strict: false,
+            json,
+        })
+    }
 
     fn write_definition(folder: &Path, name: &str, id: u32, rest: &str) {
         let text = format!(

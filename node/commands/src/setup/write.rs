@@ -27,7 +27,7 @@ use super::secrets::{
 use super::templates::{self, NginxTemplateParams, NodeTemplateParams, REQUEST_ID_HEADER};
 use super::{create_private_dir, random_password, voters};
 use castor_authn::password;
-use castor_services::file::{FALLBACK_ORDER, ServiceFolder, list_definitions};
+use castor_services::file::{FALLBACK_ORDER, list_definitions, scan_folder};
 use castor_url::Url;
 use castor_util::clock::Rng;
 use castor_util::files::{self, PRIVATE, PUBLIC};
@@ -371,13 +371,15 @@ impl SetupWriter<'_> {
             }
             files::write(&marker, service_url.as_bytes(), PUBLIC)?;
         }
-        let loaded = ServiceFolder::open(folder)?;
-        // The public keys of services exist only on the nodes.
-        let all_problems = loaded.problems().iter();
-        let problems: Vec<String> = all_problems
-            .filter(|problem| problem.diagnostic.key != "publicKey.location")
-            .map(ToString::to_string)
-            .collect();
+
+        // The public keys of services, and the sources that definitions name, exist only on the nodes.
+        let scan = scan_folder(&folder);
+        let mut problems: Vec<String> = scan.problems.iter().map(ToString::to_string).collect();
+        for file in &scan.files {
+            let errors = file.report.errors.iter();
+            let errors = errors.filter(|error| error.key != "publicKey.location");
+            problems.extend(errors.map(|error| format!("{}: {error}", file.path.display())));
+        }
         if !problems.is_empty() {
             bail!("{}", problems.join("\n"));
         }

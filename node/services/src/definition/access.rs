@@ -3,6 +3,7 @@
 use http::HeaderName;
 use jiff::tz::TimeZone;
 
+use super::RegisteredService;
 use super::datetime::{self, DayBoundary};
 use super::is_script;
 use super::reader::{FieldReader, UnknownKeys};
@@ -73,7 +74,7 @@ fn read_upstream_policy(mut policy: FieldReader<'_, '_>) -> UpstreamPolicy {
                     automatically, list one IdP there and set exclusive";
         policy.warn_at("selectionStrategy", message);
     }
-    policy.ignore_rest();
+    policy.finish(UnknownKeys::Warn);
     UpstreamPolicy {
         allowed: (!allows_all).then_some(providers),
         exclusive,
@@ -150,9 +151,32 @@ fn read_attribute_rules(
         rules.push(AttributeRule {
             attribute,
             patterns,
+            derived: None,
         });
     }
     rules
+}
+
+/// Warns of each rule on an attribute whose released values are unknown when access is checked.
+pub(super) fn warn_of_undecidable_rules(
+    fields: &mut FieldReader<'_, '_>,
+    service: &RegisteredService,
+) {
+    for rule in service.access.attribute_rules() {
+        if rule
+            .derived
+            .as_ref()
+            .is_some_and(|derived| derived.depends_on_recipient())
+        {
+            let message = format!(
+                "tests {}, which attributeReleasePolicy makes differently for each recipient. Unlike \
+                 in Apereo CAS, users are denied access if the decision depends on those values; test \
+                 the attribute that they are made from",
+                rule.attribute
+            );
+            fields.warn_at("accessStrategy", &message);
+        }
+    }
 }
 
 /// Reads a `TimeBasedRegisteredServiceAccessStrategy`.

@@ -2,7 +2,7 @@
 //! users which attributes an SP receives.
 
 use super::ServiceProtocol;
-use super::reader::FieldReader;
+use super::reader::{FieldReader, UnknownKeys};
 
 /// Keys that exclude something from the consent prompt in Apereo CAS.
 const EXCLUSION_KEYS: [&str; 3] = [
@@ -33,7 +33,14 @@ pub(super) fn read(policy: &mut FieldReader<'_, '_>, protocol: ServiceProtocol) 
                 consent.warn_at(key, message);
             }
         }
+    } else if consent.is_set("excludedAttributes") {
+        let message = "withholds nothing here; to keep attributes from the service, move it up into a \
+                       ReturnAllAttributeReleasePolicy";
+        consent.warn_at("excludedAttributes", message);
     }
-    consent.ignore_rest();
+
+    consent.ignore(&EXCLUSION_KEYS);
+    consent.ignore(&["enabled", "order"]);
+    consent.finish(UnknownKeys::Warn);
     show_notice
 }

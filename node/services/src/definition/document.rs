@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value as Json};
 
-use super::reader::{DefinitionReport, keys_match_loosely};
+use super::reader::keys_match_loosely;
 use crate::json::{JsonNode, JsonValue};
 
 const SECRET_KEYS: [&str; 3] = ["salt", "clientSecret", "clientSecrets"];
@@ -32,26 +32,6 @@ impl DefinitionOutline {
             order: document["evaluationOrder"].as_i64().or(Some(0)),
             pattern: text("serviceId"),
         }
-    }
-}
-
-/// Warns of each duplicate key. `path` is the key path of `node`.
-pub(super) fn warn_of_duplicate_keys(node: &JsonNode, path: &str, report: &mut DefinitionReport) {
-    match &node.value {
-        JsonValue::Object(members) => {
-            for member in members {
-                let dot = if path.is_empty() { "" } else { "." };
-                let path = format!("{path}{dot}{}", member.key);
-                if member.is_duplicate {
-                    report.warn(member.line, &path, "is given twice; the last one is used");
-                }
-                warn_of_duplicate_keys(&member.node, &path, report);
-            }
-        }
-        JsonValue::Array(items) => items
-            .iter()
-            .for_each(|item| warn_of_duplicate_keys(item, path, report)),
-        JsonValue::Null | JsonValue::Bool(_) | JsonValue::Number(_) | JsonValue::String(_) => {}
     }
 }
 

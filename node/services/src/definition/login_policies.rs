@@ -11,6 +11,15 @@ use super::super::pattern::{MatchMode, Pattern};
 use super::reader::{FieldReader, UnknownKeys};
 use castor_config::DuoConfig;
 
+/// The settings of the login steps that Castor lacks.
+const MODULE_SETTINGS: [&str; 5] = [
+    "messageCode",
+    "text",
+    "attributeName",
+    "attributeValue",
+    "groovyScript",
+];
+
 /// Reads the accepted authentication handlers, and reports unsupported features.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy {
     let mut handlers = read_authentication_policy(fields);
@@ -20,7 +29,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy {
         .extend(fields.text_list("requiredHandlers").unwrap_or_default());
     if let Some(mut policy) = fields.object("passwordlessPolicy") {
         handlers.requires_password = !policy.flag("enabled", true);
-        policy.ignore_rest();
+        policy.finish(UnknownKeys::Warn);
     }
     check_properties(fields);
     fields.reject_if_set(
@@ -66,19 +75,12 @@ fn check_unsupported_module(fields: &mut FieldReader<'_, '_>, key: &str) {
         return;
     };
     let enabled = policy.flag("enabled", true);
-    let is_configured = [
-        "messageCode",
-        "text",
-        "attributeName",
-        "attributeValue",
-        "groovyScript",
-    ]
-    .iter()
-    .any(|member| policy.is_set(member));
+    let is_configured = MODULE_SETTINGS.iter().any(|member| policy.is_set(member));
     let force_execution = policy.scalar("forceExecution");
     let is_configured =
         is_configured || force_execution.is_some_and(|f| f.eq_ignore_ascii_case("true"));
-    policy.ignore_rest();
+    policy.ignore(&MODULE_SETTINGS);
+    policy.finish(UnknownKeys::Warn);
     if enabled && is_configured {
         fields.warn_at(key, "has no effect: Castor has no such login step");
     }
@@ -96,25 +98,7 @@ pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy 
         policy.ignore_rest();
         return mfa;
     }
-    let ids = policy.text_list("multifactorAuthenticationProviders");
-    for id in ids.unwrap_or_default() {
-        match Factor::parse(&id) {
-            _ if DuoConfig::is_valid_id(&id) => {
-                if mfa.duo.ids.is_empty() {
-                    mfa.factors.push(Factor::Duo);
-                }
-                mfa.duo.ids.push(id);
-            }
-            Some(factor) => mfa.factors.push(factor),
-            None => {
-                let message = format!(
-                    "{id} is not supported; Castor has mfa-gauth (TOTP), mfa-webauthn (security \
-                     keys) and mfa-duo"
-                );
-                policy.error_at("multifactorAuthenticationProviders", &message);
-            }
-        }
-    }
+    read_providers(&mut policy, &mut mfa);
     mfa.trigger = read_trigger(
         &mut policy,
         [
@@ -143,6 +127,41 @@ pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy 
     policy.reject_if_set("script", "is not supported; select users by an attribute");
     policy.finish(UnknownKeys::Reject);
     mfa
+}
+
+/// Reads the providers, of which users need one. An unsupported provider is an error only if no
+/// other remains, because MFA would then not be required.
+fn read_providers(policy: &mut FieldReader<'_, '_>, mfa: &mut FactorPolicy) {
+    const KEY: &str = "multifactorAuthenticationProviders";
+
+    let mut unsupported = Vec::new();
+    for id in policy.text_list(KEY).unwrap_or_default() {
+        match Factor::parse(&id) {
+            _ if DuoConfig::is_valid_id(&id) => {
+                if mfa.duo.ids.is_empty() {
+                    mfa.factors.push(Factor::Duo);
+                }
+                mfa.duo.ids.push(id);
+            }
+            Some(factor) => mfa.factors.push(factor),
+            None => unsupported.push(id),
+        }
+    }
+
+    for id in unsupported {
+        let message = format!(
+            "{id} is not supported; Castor has mfa-gauth (TOTP), mfa-webauthn (security keys) and \
+             mfa-duo"
+        );
+        if mfa.factors.is_empty() {
+            policy.error_at(KEY, &message);
+        } else {
+            policy.warn_at(
+                KEY,
+                &format!("{message}. Users need one of the other providers in the list"),
+            );
+        }
+    }
 }
 
 /// Reads the behavior during a Duo outage. It matters even if the definition lists no factors,
@@ -215,9 +234,9 @@ fn read_authentication_policy(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy
     };
     let mut names = |key| policy.text_list(key).unwrap_or_default();
     let handlers = HandlerPolicy {
-        requires_password: false,
         required: names("requiredAuthenticationHandlers"),
         excluded: names("excludedAuthenticationHandlers"),
+        ..HandlerPolicy::default()
     };
     if let Some(mut criteria) = policy.object("criteria") {
         let class = criteria.short_class();
@@ -249,7 +268,7 @@ fn check_properties(fields: &mut FieldReader<'_, '_>) {
     let mut properties = Vec::new();
     fields.for_each_entry("properties", |name, mut property| {
         let values = property.text_list("values").unwrap_or_default();
-        property.ignore_rest();
+        property.finish(UnknownKeys::Warn);
         properties.push((name.to_owned(), values));
     });
     for (name, values) in properties {

@@ -9,12 +9,14 @@ mod access;
 mod consent;
 mod datetime;
 mod document;
+mod fields;
 mod lifetimes;
 mod login_policies;
 mod logout;
 mod matcher;
 mod oidc;
 mod participation;
+mod placement;
 mod protocol;
 mod proxy;
 mod reader;
@@ -43,11 +45,12 @@ use super::release::{
 use super::rules::{AttributeCondition, Truth};
 use super::saml::SpSettings;
 use castor_config::types::AccessProtocol;
+use castor_oidc::claims::ClaimMapping;
 use castor_proto::time::WallMs;
 use castor_user::User;
 use castor_util::text::look_alike_hint;
 use matcher::{ServiceMatcher, prefix_pattern, read_matcher};
-use reader::{FieldReader, UnknownKeys};
+use reader::{FieldReader, ReadLog, UnknownKeys};
 
 pub use document::{DefinitionOutline, mask_secrets, to_json_with_secrets};
 pub use lifetimes::ServiceLifetimes;
@@ -142,6 +145,8 @@ pub struct RegisteredService {
     pub document: serde_json::Value,
     /// When access to the service was last granted.
     pub last_use: LastUse,
+    /// The warnings about names that match nothing, from [`crate::names`].
+    pub(crate) name_warnings: Vec<DefinitionDiagnostic>,
     key_location: Option<PublicKeyLocation>,
     key: Option<ServicePublicKey>,
     matcher: ServiceMatcher,
@@ -218,8 +223,8 @@ impl RegisteredService {
 
     /// Reads a parsed definition, in JSON or another format with the same structure.
     pub(super) fn from_document(node: &JsonNode, report: &mut DefinitionReport) -> Option<Self> {
-        document::warn_of_duplicate_keys(node, "", report);
-        let mut fields = FieldReader::from_document(node, report)?;
+        let mut log = ReadLog::default();
+        let mut fields = FieldReader::from_document(node, report, &mut log)?;
         let class = fields.class().unwrap_or_default();
         let protocol = ServiceProtocol::from_class(&class);
         if let ServiceProtocol::Unsupported(protocol_name) = protocol {
@@ -237,6 +242,7 @@ impl RegisteredService {
         }
         let service = Self::from_fields(&mut fields, document::to_masked_json(node), protocol);
         fields.finish(UnknownKeys::RejectPolicies);
+        placement::check(node, &log, report);
         report.sort();
         if report.errors.is_empty() {
             return service;
@@ -293,11 +299,14 @@ impl RegisteredService {
             expires: lifetimes::read_expiry(fields),
             document,
             last_use: LastUse::default(),
+            name_warnings: Vec::new(),
             key_location: read_public_key(fields),
             key: None,
             service_id,
             matcher: matcher?,
         };
+        service.derive_rule_attributes(&ClaimMapping::default());
+        access::warn_of_undecidable_rules(fields, &service);
         service.check_consistency(fields);
         Some(service)
     }

@@ -5,6 +5,8 @@
 //! maps with an `@class`, quoted numbers and booleans, and `null` for an absent value. Keys that
 //! were never read are reported at the end.
 
+use std::collections::HashSet;
+
 use crate::json::{JsonMember, JsonNode, JsonValue};
 use castor_url::Url;
 
@@ -84,12 +86,31 @@ pub(super) enum UnknownKeys {
     Reject,
 }
 
+/// The members of a definition that were read, identified by their addresses.
+#[derive(Default)]
+pub(super) struct ReadLog {
+    fields: HashSet<*const JsonMember>,
+    /// The members that were read as maps, whose keys are data rather than fields.
+    maps: HashSet<*const JsonMember>,
+}
+
+impl ReadLog {
+    pub(super) fn has_read(&self, member: &JsonMember) -> bool {
+        self.fields.contains(&std::ptr::from_ref(member))
+    }
+
+    pub(super) fn is_map(&self, member: &JsonMember) -> bool {
+        self.maps.contains(&std::ptr::from_ref(member))
+    }
+}
+
 /// Reads the members of one object, and tracks which have been read.
 pub(super) struct FieldReader<'n, 'r> {
     path: String,
     line: u32,
     members: Vec<(&'n JsonMember, bool)>,
     report: &'r mut DefinitionReport,
+    log: &'r mut ReadLog,
 }
 
 impl<'n, 'r> FieldReader<'n, 'r> {
@@ -98,6 +119,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     pub(super) fn from_document(
         node: &'n JsonNode,
         report: &'r mut DefinitionReport,
+        log: &'r mut ReadLog,
     ) -> Option<Self> {
         match &node.value {
             JsonValue::Object(members) => Some(Self {
@@ -105,6 +127,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
                 line: node.line,
                 members: members.iter().map(|m| (m, false)).collect(),
                 report,
+                log,
             }),
             other => {
                 let message = format!("a definition is an object `{{..}}`, not {other}");
@@ -123,10 +146,14 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     }
 
     fn member(&mut self, key: &str) -> Option<&'n JsonMember> {
+        #[cfg(test)]
+        super::fields::assert_listed(&self.path, key);
+
         let exact = self.members.iter().position(|(m, _)| m.key == key);
         let index = exact.or_else(|| self.find_misspelled(key))?;
         let (member, used) = self.members.get_mut(index)?;
         *used = true;
+        self.log.fields.insert(std::ptr::from_ref(*member));
         (member.node.value != JsonValue::Null).then_some(*member)
     }
 
@@ -353,6 +380,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     /// Reads a map from names to lists of strings.
     pub(super) fn text_map(&mut self, key: &str) -> Option<Vec<(String, Vec<String>)>> {
         let member = self.member(key)?;
+        self.log.maps.insert(std::ptr::from_ref(member));
         let map = match &member.node.value {
             JsonValue::Object(members) => members
                 .iter()
@@ -394,6 +422,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         let Some(member) = self.member(key) else {
             return;
         };
+        self.log.maps.insert(std::ptr::from_ref(member));
         let JsonValue::Object(members) = &member.node.value else {
             self.report_wrong_type(member, "an object of objects");
             return;
@@ -414,6 +443,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
             line,
             members: members.iter().map(|m| (m, false)).collect(),
             report: self.report,
+            log: self.log,
         }
     }
 
@@ -450,7 +480,10 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     /// Marks keys as read without a message.
     pub(super) fn ignore(&mut self, keys: &[&str]) {
         for (member, used) in &mut self.members {
-            *used |= keys.contains(&member.key.as_str());
+            if keys.contains(&member.key.as_str()) {
+                *used = true;
+                self.log.fields.insert(std::ptr::from_ref(*member));
+            }
         }
     }
 
@@ -517,7 +550,8 @@ pub(super) fn local_path(location: &str) -> Option<&str> {
     path.starts_with('/').then_some(path)
 }
 
-fn has_value(node: &JsonNode) -> bool {
+/// Returns whether a value is more than `null`, an empty string or an empty collection.
+pub(super) fn has_value(node: &JsonNode) -> bool {
     match &node.value {
         JsonValue::Null => false,
         JsonValue::Array(items) => items.iter().any(|i| match &i.value {
@@ -531,7 +565,7 @@ fn has_value(node: &JsonNode) -> bool {
 }
 
 /// Returns the items of a plain list, or of a typed one such as `["java.util.ArrayList", [..]]`.
-fn as_list(node: &JsonNode) -> Option<&[JsonNode]> {
+pub(super) fn as_list(node: &JsonNode) -> Option<&[JsonNode]> {
     let JsonValue::Array(items) = &node.value else {
         return None;
     };

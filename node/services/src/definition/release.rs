@@ -331,7 +331,14 @@ fn check_common_keys(policy: &mut FieldReader<'_, '_>) {
             let message = "has no effect: the policy releases all attributes that it names, from whatever source";
             repository.warn_at("attributeRepositoryIds", message);
         }
-        repository.ignore_rest();
+        repository.ignore(&[
+            "attributeRepositoryIds",
+            "expiration",
+            "ignoreResolvedAttributes",
+            "mergingStrategy",
+            "timeUnit",
+        ]);
+        repository.finish(UnknownKeys::Warn);
     }
     // Castor has no default attributes, so there is nothing to exclude.
     policy.ignore(&["excludeDefaultAttributes"]);

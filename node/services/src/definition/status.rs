@@ -6,7 +6,8 @@
 //! malformed text. If the URLs cannot be determined, there is no placeholder. The caller must then
 //! use the last valid version, or assume that any URL could be affected.
 
-use super::reader::{DefinitionReport, keys_match_loosely};
+use super::fields::{KnownField, to_plain_letters};
+use super::reader::{DefinitionReport, ReadLog, keys_match_loosely};
 use super::{RegisteredService, ServiceProtocol, document};
 use crate::json::{JsonMember, JsonNode, JsonValue, MAX_DEFINITION_BYTES};
 use crate::pattern::{MatchMode, Pattern};
@@ -52,6 +53,9 @@ const PLACEHOLDER_KEYS: [&str; 8] = [
     "logoutUrl",
 ];
 
+/// The keys that decide which requests a placeholder blocks. They count even if they are misplaced.
+const LOOKUP_KEYS: [&str; 2] = ["serviceId", "matchingStrategy"];
+
 /// Builds the placeholder for a definition that is well-formed JSON.
 pub(super) fn placeholder_from_json(
     node: &JsonNode,
@@ -69,7 +73,9 @@ pub(super) fn placeholder_from_json(
                 .iter()
                 .find(|member| keys_match_loosely(&member.key, key))
         };
-        if let Some(member) = exact.or_else(misspelled) {
+        let member = exact.or_else(misspelled);
+        let stray = || LOOKUP_KEYS.contains(&key).then(|| find_stray(node, key))?;
+        if let Some(member) = member.or_else(stray) {
             let key = key.to_owned();
             kept.push(JsonMember {
                 key,
@@ -81,9 +87,31 @@ pub(super) fn placeholder_from_json(
         None if protocol.has_clients() => build_placeholder(matching_nothing(kept), status)?,
         placeholder => placeholder?,
     };
+    let has_order = members
+        .iter()
+        .any(|member| keys_match_loosely(&member.key, "evaluationOrder"));
+    if !has_order && find_stray(node, "evaluationOrder").is_some() {
+        service = with_unknown_order(service);
+    }
+
     service.protocol = protocol;
     service.document = document::to_masked_json(node);
     Some(service)
+}
+
+/// Finds the field `name` at any depth and in any spelling.
+fn find_stray<'n>(node: &'n JsonNode, name: &str) -> Option<&'n JsonMember> {
+    match &node.value {
+        JsonValue::Object(members) => members.iter().find_map(|member| {
+            let is_match = to_plain_letters(&member.key).eq_ignore_ascii_case(name)
+                || KnownField::guess(None, &member.key).is_some_and(|field| field.name == name);
+            is_match
+                .then_some(member)
+                .or_else(|| find_stray(&member.node, name))
+        }),
+        JsonValue::Array(items) => items.iter().find_map(|item| find_stray(item, name)),
+        JsonValue::Null | JsonValue::Bool(_) | JsonValue::Number(_) | JsonValue::String(_) => None,
+    }
 }
 
 /// Replaces the pattern with one that matches no URL. An OIDC client never receives other services'
@@ -98,6 +126,7 @@ fn matching_nothing(mut members: Vec<JsonMember>) -> Vec<JsonMember> {
             value: JsonValue::String("^$".to_owned()),
         },
         is_duplicate: false,
+        is_blank: false,
     });
     members
 }
@@ -159,7 +188,8 @@ fn build_placeholder(
 
 fn parse_placeholder(node: &JsonNode, status: DefinitionStatus) -> Option<RegisteredService> {
     let mut report = DefinitionReport::default();
-    let mut fields = super::FieldReader::from_document(node, &mut report)?;
+    let mut log = ReadLog::default();
+    let mut fields = super::FieldReader::from_document(node, &mut report, &mut log)?;
     let service = RegisteredService::from_fields(
         &mut fields,
         document::to_masked_json(node),
@@ -243,6 +273,7 @@ fn scan_member(text: &str, key: &str) -> Option<JsonMember> {
             line: 1,
             node: JsonNode { line: 1, value },
             is_duplicate: false,
+            is_blank: false,
         });
     }
     found

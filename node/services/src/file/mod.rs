@@ -11,26 +11,29 @@
 
 mod cache;
 mod compare;
+mod folder;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::Arc;
 
-use super::backup::DefinitionBackup;
 use super::definition::{
     self, DefinitionDiagnostic, DefinitionOutline, DefinitionReport, DefinitionStatus,
     RegisteredService,
 };
-use super::history::{FolderHistory, MissingDefinitions};
+use super::history::{DefinitionsByPath, FolderHistory};
 use super::json;
 use super::key::{MAX_KEY_BYTES, ServiceKeyError, ServicePublicKey};
-use super::registry::{RegistrySnapshot, ServiceRegistry};
-use super::stored::{StoredDefinition, StoredDefinitions};
+use super::mistakes::find_warnings;
+use super::names::ConfiguredNames;
+use super::registry::RegistrySnapshot;
+use super::stored::StoredDefinitions;
 use super::yaml;
 pub(crate) use cache::ParseCache;
 use castor_oidc::jwk;
 use castor_util::{files, text};
+pub use folder::ServiceFolder;
 
 /// The maximum number of definitions in a folder.
 pub const MAX_FILES: usize = 10_000;
@@ -108,6 +111,28 @@ pub struct LoadedDefinitions {
 }
 
 impl LoadedDefinitions {
+    /// Adds the services with their names resolved. This includes those whose files are missing or
+    /// unreadable, because the configuration may have changed since they were read.
+    fn add_services(&mut self, definitions: &DefinitionsByPath, names: &ConfiguredNames) {
+        let mut definitions: Vec<_> = definitions.iter().collect();
+        definitions.sort_unstable_by_key(|(path, _)| *path);
+
+        for (path, service) in definitions {
+            let mut service = Arc::clone(service);
+            let mut report = DefinitionReport::default();
+            names.resolve(&mut service, &mut report);
+
+            let in_file = |diagnostic| FileDiagnostic {
+                path: path.clone(),
+                diagnostic,
+            };
+            self.problems.extend(report.errors.into_iter().map(in_file));
+            self.warnings
+                .extend(report.warnings.into_iter().map(in_file));
+            self.services.push(service);
+        }
+    }
+
     /// Builds a registry snapshot.
     pub fn into_snapshot(self) -> RegistrySnapshot {
         let snapshot = RegistrySnapshot::from_shared(self.services).with_files(self.files);
@@ -132,6 +157,28 @@ pub struct DefinitionFile {
     pub service: Option<Arc<RegisteredService>>,
     /// Whether reading the file failed, as opposed to parsing it.
     pub is_unreadable: bool,
+}
+
+impl DefinitionFile {
+    /// Resolves the names in the definition, and reports those that match nothing.
+    pub fn resolve_names(&mut self, names: &ConfiguredNames) {
+        if let Some(service) = &mut self.service {
+            names.resolve(service, &mut self.report);
+        }
+    }
+
+    /// Adds the warnings about likely mistakes, which a node does not log at every reload.
+    pub fn add_mistakes(&mut self) {
+        for warning in self
+            .service
+            .iter()
+            .flat_map(|service| find_warnings(service))
+        {
+            if !self.report.warnings.contains(&warning) {
+                self.report.warnings.push(warning);
+            }
+        }
+    }
 }
 
 /// Files that were ignored because they are neither JSON nor YAML definitions. Hidden files and
@@ -358,11 +405,15 @@ fn id_from_file_name(path: &Path) -> Option<i64> {
 /// # Errors
 /// Fails if the folder cannot be read or has too many files. Errors in individual files are part of
 /// the result.
-pub fn load(folder: &Path) -> Result<LoadedDefinitions, DefinitionLoadError> {
+pub fn load(
+    folder: &Path,
+    names: &ConfiguredNames,
+) -> Result<LoadedDefinitions, DefinitionLoadError> {
     load_with_history(
         folder,
         &mut StoredDefinitions::default(),
         &mut FolderHistory::default(),
+        names,
     )
 }
 
@@ -371,6 +422,7 @@ pub(super) fn load_with_history(
     folder: &Path,
     stored: &mut StoredDefinitions,
     history: &mut FolderHistory,
+    names: &ConfiguredNames,
 ) -> Result<LoadedDefinitions, DefinitionLoadError> {
     let scan = scan_with_stored(folder, stored, &mut history.cache);
     if scan.is_incomplete {
@@ -421,7 +473,7 @@ pub(super) fn load_with_history(
         .filter(|(path, _)| path.starts_with(folder));
     let files = in_folder.map(|(path, service)| (service.id, path.clone()));
     loaded.files = files.collect();
-    loaded.services = definitions.values().cloned().collect();
+    loaded.add_services(&definitions, names);
     history.definitions = definitions;
     Ok(loaded)
 }
@@ -506,177 +558,6 @@ fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, DefinitionFileError>
         return Err(DefinitionFileError::NotAFile);
     }
     files::read_up_to(path, max as u64).map_err(DefinitionFileError::Unreadable)
-}
-
-/// Keeps a registry in sync with a definitions folder.
-#[derive(Debug)]
-pub struct ServiceFolder {
-    folder: PathBuf,
-    registry: Arc<ServiceRegistry>,
-    history: Mutex<FolderHistory>,
-    stored: Mutex<StoredDefinitions>,
-    backup: OnceLock<DefinitionBackup>,
-    /// The warnings of the last load, so that they are not logged again.
-    logged_warnings: Mutex<BTreeSet<String>>,
-    problems: Vec<FileDiagnostic>,
-}
-
-impl ServiceFolder {
-    /// Loads the folder for the first time.
-    ///
-    /// # Errors
-    /// Fails if the folder cannot be read.
-    pub fn open(folder: PathBuf) -> Result<Self, DefinitionLoadError> {
-        let mut this = Self {
-            folder,
-            registry: Arc::default(),
-            history: Mutex::default(),
-            stored: Mutex::default(),
-            backup: OnceLock::new(),
-            logged_warnings: Mutex::default(),
-            problems: Vec::new(),
-        };
-        this.problems = this.load_into_registry()?;
-        Ok(this)
-    }
-
-    /// Returns the registry that this folder feeds.
-    pub fn registry(&self) -> Arc<ServiceRegistry> {
-        Arc::clone(&self.registry)
-    }
-
-    /// Returns the path of the folder.
-    pub fn path(&self) -> &Path {
-        &self.folder
-    }
-
-    /// Returns, by id, the files that take precedence over a stored definition.
-    pub fn files(&self) -> HashMap<i64, PathBuf> {
-        let history = self.history();
-        let files = history.definitions.iter();
-        let files = files.filter(|(path, service)| {
-            path.starts_with(&self.folder) && service.evaluation_order != FALLBACK_ORDER
-        });
-        files
-            .map(|(path, service)| (service.id, path.clone()))
-            .collect()
-    }
-
-    /// Returns the keys of the stored definitions that a file overrides, each with that file.
-    pub fn overridden(&self) -> BTreeMap<String, PathBuf> {
-        let files = self.files().into_iter();
-        let mut files: BTreeMap<String, PathBuf> =
-            files.map(|(id, path)| (id.to_string(), path)).collect();
-        let stored = self.stored();
-        files.retain(|id, _| stored.contains(id));
-        files
-    }
-
-    /// Sets the stored definitions. They take effect at the next [`Self::reload`].
-    pub fn set_stored(&self, definitions: Vec<StoredDefinition>) {
-        self.stored().set(definitions);
-    }
-
-    fn history(&self) -> MutexGuard<'_, FolderHistory> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Starts backing up the folder, and restores definitions that went missing while the node was
-    /// stopped. Blocking.
-    pub fn enable_backup(&self, backup_root: &Path) {
-        let backup = DefinitionBackup::new(&self.folder, backup_root);
-        let restored = {
-            let mut history = self.history();
-            let restored = backup.load_removed(&history.definitions);
-            let has_restored = !restored.is_empty();
-            let missing = backup.read_missing_list().unwrap_or_else(|error| {
-                tracing::warn!(place = %backup_root.display(), %error, "cannot read the saved list of missing definitions");
-                BTreeSet::new()
-            });
-            history.restore(restored, missing);
-            has_restored
-        };
-        let backup = self.backup.get_or_init(|| backup);
-        if !restored {
-            backup.write(&self.history());
-        } else if let Err(error) = self.reload() {
-            // The first load has already reported these errors.
-            tracing::debug!(%error, "some definitions have errors");
-        }
-    }
-
-    /// Returns the definitions that stay active because many files vanished at once.
-    pub fn missing(&self) -> MissingDefinitions {
-        self.history().missing(&self.folder)
-    }
-
-    /// Drops the missing definitions after an operator has confirmed their removal. Blocking.
-    ///
-    /// # Errors
-    /// See [`Self::reload`].
-    pub fn forget_missing(&self) -> Result<usize, DefinitionLoadError> {
-        self.history().forget_missing();
-        self.reload()
-    }
-
-    fn stored(&self) -> MutexGuard<'_, StoredDefinitions> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the errors of the first load.
-    pub fn problems(&self) -> &[FileDiagnostic] {
-        &self.problems
-    }
-
-    /// Reloads the folder, logs new warnings, and returns the number of valid services. Blocking.
-    ///
-    /// # Errors
-    /// Returns all errors found. The valid definitions still take effect, unless the folder cannot
-    /// be read, in which case nothing changes.
-    pub fn reload(&self) -> Result<usize, DefinitionLoadError> {
-        let problems = self.load_into_registry()?;
-        if problems.is_empty() {
-            Ok(self.registry.snapshot().valid_count())
-        } else {
-            Err(DefinitionLoadError { problems })
-        }
-    }
-
-    /// Records the current warnings, and returns those that the last load did not have.
-    fn unlogged_warnings(&self, warnings: &[FileDiagnostic]) -> Vec<String> {
-        let warnings: BTreeSet<String> = warnings.iter().map(ToString::to_string).collect();
-        let mut logged = self
-            .logged_warnings
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let new_warnings = warnings.difference(&logged).cloned().collect();
-        *logged = warnings;
-        new_warnings
-    }
-
-    fn load_into_registry(&self) -> Result<Vec<FileDiagnostic>, DefinitionLoadError> {
-        let mut history = self.history();
-        let mut loaded = load_with_history(&self.folder, &mut self.stored(), &mut history)?;
-        for warning in self.unlogged_warnings(&loaded.warnings) {
-            // Log reference: files/definition | The definition was skipped, or behaves differently than in Apereo CAS | Run
-            // `castor services check FOLDER`
-            tracing::warn!("service definition {warning}");
-        }
-        let problems = std::mem::take(&mut loaded.problems);
-        let snapshot = loaded.into_snapshot();
-        if snapshot.valid_count() == 0 {
-            // Log reference: files/no-definitions | `services.folder` is empty, or is the wrong folder | Put service definitions in it
-            tracing::warn!(
-                folder = %self.folder.display(),
-                "no service definition found: every application is refused"
-            );
-        }
-        self.registry.replace(snapshot);
-        if let Some(backup) = self.backup.get() {
-            backup.write(&history);
-        }
-        Ok(problems)
-    }
 }
 
 #[cfg(test)]

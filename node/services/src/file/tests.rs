@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::backup::load_with_backup;
+use crate::registry::ServiceRegistry;
+use crate::stored::StoredDefinition;
+use crate::testing::default_names;
 use castor_util::mass_removal::REMOVAL_WINDOW;
 
 fn write(folder: &Path, name: &str, id: i64) {
@@ -20,7 +23,7 @@ fn broken_file_does_not_affect_others() {
     write(dir.path(), "sub/b-2.json", 2);
     std::fs::write(dir.path().join("notes.txt"), "not a definition").unwrap();
     std::fs::write(dir.path().join(".a-1.json.swp"), "not one either").unwrap();
-    let folder = ServiceFolder::open(dir.path().to_owned()).unwrap();
+    let folder = ServiceFolder::open(dir.path().to_owned(), default_names()).unwrap();
     let registry = folder.registry();
     assert_eq!(registry.snapshot().len(), 2);
 
@@ -54,7 +57,7 @@ fn binary_and_oversized_files_are_rejected() {
     .unwrap();
     std::fs::create_dir(dir.path().join("c.json")).unwrap();
     std::os::unix::fs::symlink(dir.path(), dir.path().join("d.json")).unwrap();
-    let problems = load(dir.path()).unwrap().problems;
+    let problems = load(dir.path(), &default_names()).unwrap().problems;
     let error = DefinitionLoadError { problems }.to_string();
     assert!(error.contains("a.json: it is truncated or"), "{error}");
     assert!(
@@ -62,7 +65,7 @@ fn binary_and_oversized_files_are_rejected() {
         "{error}"
     );
     assert!(error.contains("d.json: is not a file"), "{error}");
-    assert!(load(Path::new("/nonexistent")).is_err());
+    assert!(load(Path::new("/nonexistent"), &default_names()).is_err());
 }
 
 #[test]
@@ -78,7 +81,7 @@ fn warns_of_duplicate_patterns_and_misnamed_files() {
     write("App-1.json", 1, 9);
     write("App-2.json", 2, 3);
     write("App-7.json", 3, 20);
-    let loaded = load(dir.path()).unwrap();
+    let loaded = load(dir.path(), &default_names()).unwrap();
     let messages: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     let messages = messages.join("\n");
     let unused_warning =
@@ -109,8 +112,8 @@ fn warning_is_logged_once() {
         std::fs::write(dir.path().join(format!("{name}-1.json")), text).unwrap();
     };
     write("App");
-    let folder = ServiceFolder::open(dir.path().to_owned()).unwrap();
-    let warnings = load(dir.path()).unwrap().warnings;
+    let folder = ServiceFolder::open(dir.path().to_owned(), default_names()).unwrap();
+    let warnings = load(dir.path(), &default_names()).unwrap().warnings;
     assert!(warnings[0].to_string().contains("clientSecret"));
     assert_eq!(folder.unlogged_warnings(&warnings), [""; 0]);
     assert_eq!(folder.unlogged_warnings(&[]), [""; 0]);
@@ -134,7 +137,7 @@ fn public_key_is_loaded_with_definition() {
     );
     std::fs::write(dir.path().join("n-1.json"), text).unwrap();
     let errors = || {
-        let problems = load(dir.path()).unwrap().problems;
+        let problems = load(dir.path(), &default_names()).unwrap().problems;
         DefinitionLoadError { problems }.to_string()
     };
     let error = errors();
@@ -156,7 +159,7 @@ fn testdata(name: &str) -> PathBuf {
 
 #[test]
 fn real_world_definitions_load() {
-    let loaded = load(&testdata("definitions")).unwrap_or_else(|e| panic!("{e}"));
+    let loaded = load(&testdata("definitions"), &default_names()).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(loaded.services.len(), 15);
     let messages: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     let wiki = messages
@@ -217,7 +220,7 @@ fn older_definition_keeps_duplicate_client_id() {
     assert!(message.contains("clientId app is also used by") && message.contains("c.json"));
     assert_eq!(errors[1], None);
     let load_client = || {
-        load(folder.path())
+        load(folder.path(), &default_names())
             .unwrap()
             .into_snapshot()
             .client("app")
@@ -235,7 +238,9 @@ fn older_definition_keeps_duplicate_client_id() {
     // A client never takes the id from a service of another protocol.
     write("c", oidc_class, 8, r#""clientId": "c","#);
     write("d", "CasRegisteredService", 8, "");
-    let snapshot = load(folder.path()).unwrap().into_snapshot();
+    let snapshot = load(folder.path(), &default_names())
+        .unwrap()
+        .into_snapshot();
     assert_eq!(
         snapshot
             .definition_for("https://d.edu/cb", None)
@@ -304,7 +309,7 @@ impl CatchAllFixture {
         let dir = tempfile::tempdir().unwrap();
         let text = format!("{{{CLASS}, {CATCH_ALL}}}");
         std::fs::write(dir.path().join("wide-9.json"), text).unwrap();
-        let folder = ServiceFolder::open(dir.path().to_owned()).unwrap();
+        let folder = ServiceFolder::open(dir.path().to_owned(), default_names()).unwrap();
         Self { dir, folder }
     }
 
@@ -323,7 +328,7 @@ impl CatchAllFixture {
 
     /// Like `allowed_hosts`, on a freshly started node.
     fn after_restart(&self) -> [bool; 3] {
-        let folder = ServiceFolder::open(self.dir.path().to_owned()).unwrap();
+        let folder = ServiceFolder::open(self.dir.path().to_owned(), default_names()).unwrap();
         allowed_hosts(&folder.registry())
     }
 }
@@ -432,7 +437,7 @@ fn stored_definition_overrides_only_fallback_file() {
             )
         };
         std::fs::write(dir.path().join("n-7.json"), text("file")).unwrap();
-        let folder = ServiceFolder::open(dir.path().to_owned()).unwrap();
+        let folder = ServiceFolder::open(dir.path().to_owned(), default_names()).unwrap();
         assert_eq!(folder.files().contains_key(&7), winner == "file");
         folder.set_stored(vec![StoredDefinition {
             key: "7".to_owned(),
@@ -461,7 +466,7 @@ impl BackupFixture {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("services")).unwrap();
         create_files(&dir.path().join("services"), 1..=count);
-        let folder = ServiceFolder::open(dir.path().join("services")).unwrap();
+        let folder = ServiceFolder::open(dir.path().join("services"), default_names()).unwrap();
         let this = Self { dir, folder };
         this.folder.enable_backup(&this.dir.path().join("state"));
         this
@@ -491,10 +496,15 @@ impl BackupFixture {
 
     /// Returns the ids of the active services on a freshly started node.
     fn after_restart(&self) -> Vec<i64> {
-        let folder = ServiceFolder::open(self.path()).unwrap();
+        let folder = ServiceFolder::open(self.path(), default_names()).unwrap();
         folder.enable_backup(&self.dir.path().join("state"));
         assert_eq!(folder.missing().files, self.folder.missing().files);
-        let result = load_with_backup(&self.path(), &self.dir.path().join("state"), Vec::new());
+        let result = load_with_backup(
+            &self.path(),
+            &self.dir.path().join("state"),
+            Vec::new(),
+            &default_names(),
+        );
         let (loaded, missing) = result.unwrap();
         assert_eq!(
             missing.unwrap(),
@@ -644,7 +654,7 @@ fn missing_definitions_survive_restart() {
         numbered.for_each(|(name, number)| write(&path, name, number));
     };
     let start = || {
-        let folder = ServiceFolder::open(path.clone()).unwrap();
+        let folder = ServiceFolder::open(path.clone(), default_names()).unwrap();
         folder.enable_backup(&state);
         (folder.registry().snapshot().valid_count(), folder)
     };
@@ -680,7 +690,7 @@ fn deleting_last_definition_differs_from_lost_mount() {
         write(&path, "app-1.json", 1);
     };
     populate();
-    let folder = ServiceFolder::open(path.clone()).unwrap();
+    let folder = ServiceFolder::open(path.clone(), default_names()).unwrap();
     std::fs::rename(&path, dir.path().join("away")).unwrap();
     std::fs::create_dir(&path).unwrap();
     assert_eq!(folder.reload(), Ok(1));
@@ -701,7 +711,7 @@ fn definition_moved_to_cluster_is_not_missing() {
     let dir = tempfile::tempdir().unwrap();
     let name = |number: i64| dir.path().join(format!("app-{number}.json"));
     (1..=8).for_each(|number| write(dir.path(), &format!("app-{number}.json"), number));
-    let folder = ServiceFolder::open(dir.path().to_owned()).unwrap();
+    let folder = ServiceFolder::open(dir.path().to_owned(), default_names()).unwrap();
     let stored = |number: i64| StoredDefinition {
         key: number.to_string(),
         text: std::fs::read_to_string(name(number)).unwrap().into(),
@@ -747,6 +757,7 @@ fn missing_definitions_survive_failed_backup() {
     let list = backup.join(".missing");
     std::fs::remove_file(&list).unwrap();
     std::fs::create_dir(&list).unwrap();
-    let (_, missing) = load_with_backup(&fixture.path(), &state, Vec::new()).unwrap();
+    let (_, missing) =
+        load_with_backup(&fixture.path(), &state, Vec::new(), &default_names()).unwrap();
     assert!(missing.is_err(), "expected a read error: {missing:?}");
 }

@@ -5,11 +5,13 @@
 //! produced last, because it may come from a released attribute.
 //!
 //! SAML policies can also use the SP's metadata ([`provider`], [`federation`]). They see
-//! [`computed`] attributes, and record their reasons ([`decisions`]).
+//! [`computed`] attributes, and record their reasons ([`decisions`]). Access rules see the attributes
+//! that policies make through [`derived`].
 
 mod available;
 mod computed;
 mod decisions;
+mod derived;
 mod federation;
 mod filter;
 mod provider;
@@ -20,6 +22,7 @@ use std::borrow::Cow;
 use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
 use available::AvailableAttributes;
+pub use derived::DerivedAttribute;
 pub use federation::{EntityCategory, FederationPolicy};
 pub use filter::{FilterRule, ValueFilter};
 pub use provider::{ENTITY_CATEGORY, RequestingSp, SpCondition};
@@ -598,6 +601,8 @@ impl AttributeRelease {
     }
 }
 
+#[cfg(test)]
+mod derived_tests;
 #[cfg(test)]
 mod federation_tests;
 #[cfg(test)]

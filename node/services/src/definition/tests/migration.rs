@@ -28,11 +28,6 @@ fn apereo_quirks_load_with_warnings() {
             "evaluationOrder",
         ),
         (
-            r#""accessStrategy": {"@class": "PDefaultRegisteredServiceAccessStrategy",
-            "enabled": false, "enabled": true}"#,
-            "accessStrategy.enabled",
-        ),
-        (
             r#""proxyPolicy": {"@class": "PRefuseRegisteredServiceProxyPolicy", "pattern": "x"}"#,
             "proxyPolicy.pattern",
         ),
@@ -151,17 +146,6 @@ fn rules_can_test_credential_type() {
             expected,
             "{list} {pattern}"
         );
-    }
-}
-
-#[test]
-fn misspelled_keys_still_deny_access() {
-    for key in ["accessstrategy", "AccessStrategy", "accessStrategy "] {
-        let (service, report) = parse_with(&format!(
-            r#""{key}": {{"@class": "PDefaultRegisteredServiceAccessStrategy", "Enabled": false}}"#
-        ));
-        assert!(!service.unwrap().access.is_enabled(), "{key}");
-        assert_eq!(report.warnings.len(), 2, "{report:?}");
     }
 }
 

@@ -1,7 +1,9 @@
 //! Tests of the definition parser.
 
 mod migration;
+mod mutations;
 mod oidc;
+mod placement;
 mod rejected;
 mod saml;
 
