@@ -83,7 +83,11 @@ impl Documents {
             merges,
         } = self.plan_restore(&mut restore);
         changes.extend(keys);
-        let mut notes = self.validate_on_all_nodes(&changes).await?;
+        let (checked, faults) = self
+            .set_aside_faulty_definitions(changes.clone(), restore.secrets)
+            .await;
+        let mut notes = self.validate_on_all_nodes(&checked).await?;
+        notes.extend(faults);
         notes.extend(skipped_note(&skipped).into_iter().chain(key_notes));
         let transitions = self.prepare_transitions(&changes).await?;
         let new_versions = self.add_revocations(
@@ -116,17 +120,29 @@ impl Documents {
         describer: DocumentDescriber,
     ) -> Result<RestorePreview, DocumentChangeError> {
         self.check_ready()?;
+        let is_own_backup = self.restores_secrets(&restore);
         let this = self.clone();
         // The preview decrypts every MFA record.
         let task = tokio::task::spawn_blocking(move || this.build_preview(restore, describer));
         let result = task.await;
         let (mut preview, changes) =
             result.map_err(|error| DocumentChangeError::Rejected(error.to_string()))??;
+        let (changes, faults) = self
+            .set_aside_faulty_definitions(changes, is_own_backup)
+            .await;
+        preview.notes.extend(faults);
         let validation = self.validate_locally(&changes).await;
         preview
             .notes
             .extend(validation.map_err(DocumentChangeError::rejected)?);
         Ok(preview)
+    }
+
+    /// Returns whether the backup is of this cluster, or the operator has asked for all of it.
+    fn restores_secrets(&self, restore: &DocumentRestore) -> bool {
+        let local_ring = self.0.handle.keyring();
+        let backup_ring = restore.ring.as_ref();
+        restore.secrets || backup_ring.is_some_and(|ring| ring.shares_a_key_with(&local_ring))
     }
 
     /// Returns the preview, and the non-secret changes that still need validation. Blocking.
@@ -200,6 +216,28 @@ impl Documents {
         Ok((preview, open))
     }
 
+    /// Returns the changes that must pass validation, and a note if definitions were exempted.
+    ///
+    /// A cluster's own backup can have definitions that an earlier release or configuration
+    /// accepted. Each disables only its own service, so it must not prevent a recovery.
+    async fn set_aside_faulty_definitions(
+        &self,
+        mut changes: Vec<DocumentChange>,
+        is_own_backup: bool,
+    ) -> (Vec<DocumentChange>, Option<String>) {
+        let is_definition = |change: &&DocumentChange| change.id.kind == SERVICE;
+        let definitions: Vec<_> = changes.iter().filter(is_definition).cloned().collect();
+
+        if is_own_backup && let Err(error) = self.validate_locally(&definitions).await {
+            changes.retain(|change| change.id.kind != SERVICE);
+            let note = format!(
+                "warning: these services stay disabled until you correct their definitions:\n{error}"
+            );
+            return (changes, Some(note));
+        }
+        (changes, None)
+    }
+
     /// Returns the plaintext of a version, using the backup's data keys or else the cluster's.
     fn open_backup_version(
         &self,
@@ -237,10 +275,7 @@ impl Documents {
     /// Removes and returns the documents of a foreign backup that are not portable. Sets `secrets`
     /// if the backup is from this cluster.
     fn remove_unportable(&self, restore: &mut DocumentRestore) -> Vec<DocumentVersion> {
-        let local_ring = self.0.handle.keyring();
-        let backup_ring = restore.ring.as_ref();
-        restore.secrets |=
-            backup_ring.is_some_and(|backup_ring| backup_ring.shares_a_key_with(&local_ring));
+        restore.secrets = self.restores_secrets(restore);
         if restore.secrets {
             return Vec::new();
         }
