@@ -237,8 +237,7 @@ impl<'a> PlacementCheck<'a> {
         let is_lost = if at.parent == Some(TOP_LEVEL) {
             field.kind() == FieldKind::Rule && has_value(&at.member.node)
         } else {
-            let mut errors = self.report.errors.iter();
-            errors.any(|error| error.line == at.member.line && error.key == at.path)
+            self.has_error(at)
         };
 
         if is_lost {
@@ -275,8 +274,15 @@ impl<'a> PlacementCheck<'a> {
                 );
                 self.error(at, &message);
             }
+            // An unsupported policy is refused as a whole, and its own fields are not misplaced.
+            (None, _) if self.has_error(at) => {}
             (None, _) => self.visit_children(&member.node, at.path, None),
         }
+    }
+
+    fn has_error(&self, at: Located<'_, '_>) -> bool {
+        let mut errors = self.report.errors.iter();
+        errors.any(|error| error.line == at.member.line && error.key == at.path)
     }
 
     fn error(&mut self, at: Located<'_, '_>, message: &str) {

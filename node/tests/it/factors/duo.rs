@@ -436,10 +436,20 @@ async fn missing_attributes_do_not_bypass_duo() {
 
 #[tokio::test]
 async fn duo_only_service_is_denied_if_duo_is_not_configured() {
-    let cluster = super::start_cluster_with(base_options(Vec::new())).await;
+    let mut options = base_options(Vec::new());
+    options.services.push(
+        r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 60, "name": "some",
+        "serviceId": "^https://some\\.example\\.edu/", "multifactorPolicy": {
+        "multifactorAuthenticationProviders": ["mfa-duo"], "failureMode": "OPEN",
+        "principalAttributeNameTrigger": "mail", "principalAttributeValueToMatch": "^casuser@"}}"#,
+    );
+    let cluster = super::start_cluster_with(options).await;
     let node = &cluster.nodes[0];
+
+    let for_everybody = browser().get(&node.router, &login_path("open")).await;
+    assert_eq!(for_everybody.status, 403);
     assert_refused(
-        &start_login(node, &login_path("open")).await.1,
+        &start_login(node, &login_path("some")).await.1,
         "Duo is not set up",
     );
     assert!(audit_details(&cluster, "MFA_FAILED").contains("[factors.duo]"));
