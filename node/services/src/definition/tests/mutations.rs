@@ -300,6 +300,11 @@ fn mutate(definition: &Value, format: Format, rng: &mut SplitMix) -> Mutation {
                     || (is_attribute && is_data(target)))
             });
 
+            // So is a field in another policy that has a field of the same name.
+            objects.retain(|target| {
+                !(key == "caseInsensitive" && target.ends_with("attributeFilter"))
+            });
+
             let value = object_at(&mut definition, &source)
                 .shift_remove(&key)
                 .unwrap();
