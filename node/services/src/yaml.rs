@@ -61,6 +61,7 @@ fn read_stream(text: &str) -> Result<Vec<JsonNode>, JsonError> {
     let mut reader = YamlReader {
         parser: Parser::new_from_str(text),
         line_count: lines.max(1),
+        is_multiline: false,
     };
     let mut documents = Vec::new();
     loop {
@@ -77,6 +78,8 @@ struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// Used to clamp errors that are reported past the end of the input.
     line_count: u32,
+    /// Whether the last event extends over several lines.
+    is_multiline: bool,
 }
 
 fn syntax_error(line: u32, message: &str) -> JsonError {
@@ -93,7 +96,10 @@ fn start_line(span: Span) -> u32 {
 impl<'a> YamlReader<'a> {
     fn next_event(&mut self) -> Result<(Event<'a>, u32), JsonError> {
         match self.parser.next() {
-            Some(Ok((event, span))) => Ok((event, start_line(span))),
+            Some(Ok((event, span))) => {
+                self.is_multiline = span.end.line() > span.start.line();
+                Ok((event, start_line(span)))
+            }
             Some(Err(error)) => {
                 let line = u32::try_from(error.marker().line()).unwrap_or(u32::MAX);
                 let message = format!("{}; put text in double quotes", error.info());
@@ -129,6 +135,13 @@ impl<'a> YamlReader<'a> {
                 loop {
                     match self.next_event()? {
                         (Event::SequenceEnd, _) => break JsonValue::Array(items),
+                        // YAML joins such an item to the previous one, and neither matches anything.
+                        (Event::Scalar(text, ScalarStyle::Plain, ..), line)
+                            if self.is_multiline && text.contains(" - ") =>
+                        {
+                            let message = "is followed by a list item that is indented too far; align the dashes";
+                            return Err(syntax_error(line, message));
+                        }
                         (event, line) => items.push(self.read_node(event, line, depth + 1)?),
                     }
                 }
@@ -275,6 +288,7 @@ contacts: []
             ("id: 1\n\tname: x", 2),
             ("id: 1\n---\nid: 2", 3),
             ("a: b: c", 1),
+            ("a:\n- Staff - IT\n- b\n  - c", 3),
             ("a: !b c", 1),
             ("", 1),
         ] {

@@ -123,7 +123,13 @@ impl<'a> PlacementCheck<'a> {
             .split_whitespace()
             .filter_map(|word| word.strip_suffix(':'));
         let mut fields = keys.filter_map(|key| KnownField::find_anywhere(key.trim_matches('"')));
-        if let Some(field) = fields.find(|field| !field.is_attribute_like()) {
+        // The shorter names also occur in prose.
+        let is_field = |field: &KnownField| {
+            !field.is_attribute_like()
+                || text.contains(&format!("{}: false", field.name))
+                || text.contains(&format!("\n{}:", field.name))
+        };
+        if let Some(field) = fields.find(is_field) {
             let message = format!(
                 "has `{}:` in its text, where it has no effect; it belongs {}",
                 field.name,
@@ -196,7 +202,12 @@ impl<'a> PlacementCheck<'a> {
         // An entry that has fields of its own, as a property does, can have any name.
         let has_own_fields = matches!(&entry.node.value, JsonValue::Object(members)
             if members.iter().any(|member| member.key != "@class" && self.log.has_read(member)));
-        let field = KnownField::find_anywhere(&entry.key).filter(|_| !has_own_fields);
+        let field = match entry.node.value {
+            _ if has_own_fields => None,
+            JsonValue::Bool(_) | JsonValue::Object(_) => KnownField::guess(None, &entry.key),
+            _ => KnownField::find_anywhere(&entry.key),
+        };
+
         if let Some(field) = field {
             self.check_entry_name(at, field);
         } else {

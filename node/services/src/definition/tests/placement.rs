@@ -10,6 +10,16 @@ const ACCESS: &str = r#""accessStrategy": {"@class": "PDefaultRegisteredServiceA
 /// stands for the start of an access strategy.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
+        r#""description": "Payroll enabled: false\n""#,
+        "description",
+        "has `enabled:` in its text",
+    ),
+    (
+        r#"ACCESS, "rejectedAttributes": {"a": ["x"], "sso_enabled": false}}"#,
+        "accessStrategy.rejectedAttributes.sso_enabled",
+        "belongs in `accessStrategy`",
+    ),
+    (
         r#""enabled": false"#,
         "enabled",
         "belongs in `accessStrategy`",
