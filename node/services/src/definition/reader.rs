@@ -554,10 +554,10 @@ pub(super) fn local_path(location: &str) -> Option<&str> {
 pub(super) fn has_value(node: &JsonNode) -> bool {
     match &node.value {
         JsonValue::Null => false,
-        JsonValue::Array(items) => items.iter().any(|i| match &i.value {
-            JsonValue::String(s) => !s.starts_with("java.util."),
-            _ => has_value(i),
-        }),
+        JsonValue::Array(_) => as_list(node)
+            .into_iter()
+            .flatten()
+            .any(|item| matches!(item.value, JsonValue::String(_)) || has_value(item)),
         JsonValue::Object(members) => members.iter().any(|m| m.key != "@class"),
         JsonValue::String(s) => !s.is_empty(),
         _ => true,
@@ -591,5 +591,25 @@ fn to_text(node: &JsonNode) -> Option<String> {
         JsonValue::String(text) | JsonValue::Number(text) => Some(text.clone()),
         JsonValue::Bool(value) => Some(value.to_string()),
         JsonValue::Null | JsonValue::Array(_) | JsonValue::Object(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_of_values_that_resemble_java_types_is_not_empty() {
+        for (text, expected) in [
+            (r#"["java.util.fans"]"#, true),
+            (r#"["java.util.HashSet", ["java.util.fans"]]"#, true),
+            (r#"["java.util.HashSet", []]"#, false),
+        ] {
+            let document = crate::json::parse(&format!(r#"{{"list": {text}}}"#)).unwrap();
+            let JsonValue::Object(members) = &document.value else {
+                panic!("{text}");
+            };
+            assert_eq!(has_value(&members[0].node), expected, "{text}");
+        }
     }
 }
