@@ -60,6 +60,9 @@ section! {
         /// `SameSite` attribute of the cookies. `none` is required if services send `gateway`
         /// requests from a frame.
         same_site: SameSite = "none", Shared;
+        /// How long after login a browser keeps the session cookie, even if it is restarted. If
+        /// unset, it keeps the cookie until it closes. Remember-me sessions are not affected.
+        max_age: Option<ConfigDuration> = "" in "1s"..="90d", Shared;
         /// Whether the session cookie is valid only from the IP address that it was issued to (for
         /// IPv6, the same /64). Users whose address changes must log in again. Logout always works.
         pin_to_address: bool = "false", Shared;

@@ -2,9 +2,10 @@
 //! `CASPRIVACY`, the user's choice to confirm each further service.
 //!
 //! Both are always `Secure; HttpOnly`, even behind a local proxy without TLS. They last until the
-//! browser closes, except for remember-me sessions. A value that cannot be opened is ignored. A
-//! cookie that is pinned to another address or browser ([`super::pin`]) can only end its session. A
-//! value that is sealed with an older key is valid, and is marked for resealing.
+//! browser closes, except for remember-me sessions and with `web.cookie.max_age`. A value that
+//! cannot be opened is ignored. A cookie that is pinned to another address or browser
+//! ([`super::pin`]) can only end its session. A value that is sealed with an older key is valid,
+//! and is marked for resealing.
 
 use castor_proto::fields::{Fields, KNOWN};
 use castor_proto::seal::aead::{Nonce, SealedValue};
@@ -159,8 +160,8 @@ impl CookieJar {
         }
     }
 
-    /// Returns the header that sets the session cookie. `max_age_secs` is only for remember-me
-    /// sessions.
+    /// Returns the header that sets the session cookie. Without `max_age_secs`, it lasts until the
+    /// browser closes.
     ///
     /// Returns `None` if the id cannot be sealed, which never happens with ids of valid length.
     pub fn set(

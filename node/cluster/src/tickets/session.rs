@@ -95,7 +95,7 @@ pub struct SessionStart {
     pub client_address: String,
     /// A short description of the browser, by which the user recognizes the session.
     pub browser: Option<String>,
-    /// The service's limit on the session's lifetime.
+    /// The limit that the service or the user sets on the session's lifetime.
     pub max_lifetime_secs: Option<u32>,
     /// The service's limit on the idle timeout.
     pub max_idle_secs: Option<u32>,

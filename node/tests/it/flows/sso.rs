@@ -1,6 +1,8 @@
 //! Tests SSO sessions on one node.
 
-use crate::util::{Browser, TestCluster};
+use castor_user::UserName;
+
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[tokio::test]
 async fn same_user_keeps_session_and_another_user_replaces_it() {
@@ -151,4 +153,42 @@ async fn requests_and_attempts_are_counted() {
     assert_eq!(count("castor_authn_attempts_total", &accepted), 1.0);
     let created = [("action", "TICKET_GRANTING_TICKET_CREATED")];
     assert_eq!(count("castor_audit_events_total", &created), 1.0);
+}
+
+#[tokio::test]
+async fn cookie_lasts_for_the_configured_age() {
+    let options = ClusterOptions {
+        settings: vec![("web.cookie.max_age", "15m")],
+        ..ClusterOptions::default()
+    };
+    let cluster = TestCluster::start(1, options).await;
+
+    let router = &cluster.nodes[0].router;
+    let response = Browser::new().log_in(router, "/cas/login").await;
+
+    let cookie = response.tgc().unwrap();
+    let age = crate::util::cas_fixture::between(cookie, "Max-Age=", ";");
+    let age: u64 = age.unwrap_or_else(|| panic!("{cookie}")).parse().unwrap();
+    assert!((840..=900).contains(&age), "{age}");
+}
+
+#[tokio::test]
+async fn attribute_of_the_user_limits_the_session() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("attributes.json");
+    let attributes = r#"{"casuser": {"authenticationSessionTimeout": ["PT5M"]}}"#;
+    std::fs::write(&file, attributes).unwrap();
+    let source = format!("name = \"limits\"\nfile = \"{}\"", file.display());
+    let options = ClusterOptions {
+        attribute_sources: vec![toml::from_str(&source).unwrap()],
+        ..ClusterOptions::default()
+    };
+    let cluster = TestCluster::start(1, options).await;
+
+    let node = &cluster.nodes[0];
+    Browser::new().log_in(&node.router, "/cas/login").await;
+
+    let user = UserName::from_stored("casuser");
+    let session = node.tickets.user_sessions(&user).next().unwrap();
+    assert_eq!(session.hard_expiry.millis_since(session.created), 300_000);
 }

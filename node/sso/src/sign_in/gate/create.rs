@@ -266,18 +266,16 @@ async fn create_within_limit(
     });
     let remaining = bypass_code_remaining_ms(context, &new_session.principal)
         .map(|remaining| u32::try_from(remaining / 1000).unwrap_or(u32::MAX).max(1));
+    let limit = new_session
+        .lifetimes
+        .session_limit_secs(&new_session.principal);
     let start = SessionStart {
         principal: new_session.principal,
         handler: new_session.handler,
         remember_me: new_session.remember_me,
         client_address: context.client.remote.address_text(),
         browser: castor_web::agent::abbreviate(context.headers),
-        max_lifetime_secs: new_session
-            .lifetimes
-            .session
-            .into_iter()
-            .chain(remaining)
-            .min(),
+        max_lifetime_secs: limit.into_iter().chain(remaining).min(),
         max_idle_secs: new_session.lifetimes.session_idle,
         previous: new_session.previous_session,
     };

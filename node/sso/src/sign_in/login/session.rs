@@ -5,7 +5,7 @@ use http::HeaderValue;
 
 use crate::sign_in::gate;
 use crate::sign_in::request::RequestContext;
-use castor_cluster::tickets::{Session, SessionLookup, Tickets};
+use castor_cluster::tickets::{Session, SessionLookup};
 use castor_config::Config;
 use castor_web::cookies::{self, SessionCookie};
 
@@ -48,7 +48,7 @@ pub(super) fn session_cookie(
 ) -> Option<HeaderValue> {
     let no_fields = Fields::default();
     let ring = context.sso.tickets.keyring();
-    let max_age = cookie_max_age(&context.sso.tickets, session);
+    let max_age = cookie_max_age(context, session);
     let pin = context.cookie_pin();
     context.sso.cookies().set(
         &session.id,
@@ -70,7 +70,7 @@ pub(super) fn warn_cookie(
         context
             .sso
             .cookies()
-            .set_warn(cookie_max_age(&context.sso.tickets, session))
+            .set_warn(cookie_max_age(context, session))
     } else if cookies::has_warn_cookie(context.headers) {
         context.sso.cookies().remove_warn()
     } else {
@@ -82,9 +82,16 @@ pub(super) fn offers_warn(config: &Config) -> bool {
     config.web.offer_warn
 }
 
-/// Returns the cookie lifetime of a remember-me session, in seconds. Other cookies last until
-/// the browser closes.
-fn cookie_max_age(tickets: &Tickets, session: &Session) -> Option<u64> {
-    let remaining = session.hard_expiry.millis_since(tickets.now()) / 1000;
-    session.tgt.remember_me.then_some(remaining)
+/// Returns the remaining lifetime of the cookies in seconds, or `None` if they last until the
+/// browser closes.
+fn cookie_max_age(context: &RequestContext<'_>, session: &Session) -> Option<u64> {
+    let now = context.sso.tickets.now();
+    if session.tgt.remember_me {
+        return Some(session.hard_expiry.millis_since(now) / 1000);
+    }
+
+    // Count from the start of the session, so that resealing a cookie does not extend it.
+    let max_age = context.sso.config.load().web.cookie.max_age?;
+    let expiry = session.created + max_age.as_millis();
+    Some(expiry.millis_since(now).div_ceil(1000).max(1))
 }
