@@ -7,7 +7,7 @@ use super::console::UserSelector;
 use super::duo::DuoConfig;
 use super::notice::ConfigTimestamp;
 use super::schema::{SettingReader, section};
-use super::types::{AccessProtocol, Cidr, ConfigDuration, PublicUrl};
+use super::types::{AccessProtocol, Cidr, ConfigDuration, MfaProvider, PublicUrl};
 
 section! {
     /// [Multi-factor authentication](../operating/factors.md) (MFA, 2FA).
@@ -16,6 +16,10 @@ section! {
         /// `attribute=value` for all users with that attribute value. Service definitions can
         /// require MFA for other users as well.
         demanded_of: Vec<UserSelector> = "", Shared;
+        /// The [factors that satisfy](../operating/factors.md#accept-only-some-factors) `factors.required_for`: `mfa-webauthn`
+        /// (security keys and passkeys), `mfa-gauth` (TOTP, recovery codes and bypass codes) and
+        /// `mfa-duo`. If the list is empty, any of them does.
+        required_providers: Vec<MfaProvider> = "", Shared;
         /// When `factors.required_for` takes effect. Until then, the affected users see a notice at
         /// login and can enroll a factor or continue without one. If unset, it applies immediately.
         demanded_from: Option<ConfigTimestamp> = "", Shared;

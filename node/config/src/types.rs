@@ -319,6 +319,22 @@ words! {
 }
 
 words! {
+    /// A kind of second factor, by its provider id in Apereo CAS.
+    pub enum MfaProvider expected "one of \"mfa-webauthn\", \"mfa-gauth\", \"mfa-duo\"" {
+        /// A security key or passkey.
+        SecurityKey = "mfa-webauthn",
+        /// A code from a TOTP authenticator.
+        Totp = "mfa-gauth",
+        /// Duo.
+        Duo = "mfa-duo",
+    }
+}
+
+impl ListItem for MfaProvider {
+    const EXPECTED_LIST: &'static str = "a list such as [\"mfa-webauthn\", \"mfa-duo\"]";
+}
+
+words! {
     /// What happens while Duo is unavailable.
     pub enum DuoFailureMode expected "\"closed\" or \"open\"" {
         /// Logins that require Duo fail.

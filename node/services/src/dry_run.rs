@@ -348,7 +348,8 @@ fn mfa_requirement(
     };
     let rule = evaluate_global_rule(&user.factors, principal, &context);
     let mut mfa = service.factors.evaluate(principal, rule);
-    if mfa.reason != MfaReason::Definition && !user.factors.duo.is_enabled() {
+    let has_alternative = mfa.reason != MfaReason::Definition && mfa.factors != [Factor::Duo];
+    if has_alternative && !user.factors.duo.is_enabled() {
         mfa.factors.retain(|factor| *factor != Factor::Duo);
     }
     mfa

@@ -55,15 +55,14 @@ pub struct MfaContext {
     pub protocol: Option<AccessProtocol>,
 }
 
-/// Evaluates `factors.required_for` and its exemptions. Returns [`MfaReason::GlobalRule`] if the
-/// user needs a second factor.
+/// Evaluates `factors.required_for` and its exemptions.
 pub fn evaluate_global_rule(
     rules: &config::MfaConfig,
     user: &User,
     context: &MfaContext,
-) -> MfaReason {
+) -> MfaRequirement {
     let protocol = context.protocol.as_ref();
-    if !is_listed_or_wildcard(&rules.demanded_of, user).is_possible() {
+    let reason = if !is_listed_or_wildcard(&rules.demanded_of, user).is_possible() {
         MfaReason::NoRule
     } else if rules.ms_until_enforced(context.now) > 0 {
         rules
@@ -74,7 +73,21 @@ pub fn evaluate_global_rule(
     } else if protocol.is_some_and(|protocol| rules.exempt_protocols.contains(protocol)) {
         MfaReason::ExemptProtocol
     } else {
-        MfaReason::GlobalRule
+        return MfaRequirement {
+            factors: Factor::accepted_by_global_rule(rules),
+            reason: MfaReason::GlobalRule,
+        };
+    };
+    MfaRequirement::none(reason)
+}
+
+impl MfaRequirement {
+    /// Returns the result for a user who needs no second factor.
+    pub fn none(reason: MfaReason) -> Self {
+        Self {
+            factors: Vec::new(),
+            reason,
+        }
     }
 }
 
@@ -194,23 +207,15 @@ impl FactorPolicy {
         self
     }
 
-    /// Returns the factors of which the user must present one. The list is empty if MFA is not
-    /// required.
-    pub fn required_factors(&self, principal: &User, required_globally: bool) -> Vec<Factor> {
-        let global = if required_globally {
-            MfaReason::GlobalRule
-        } else {
-            MfaReason::NoRule
-        };
+    /// Returns the factors of which this policy alone requires one. The list is empty if it does
+    /// not require MFA.
+    pub fn required_factors(&self, principal: &User) -> Vec<Factor> {
+        let global = MfaRequirement::none(MfaReason::NoRule);
         self.evaluate(principal, global).factors
     }
 
     /// Returns the user's MFA requirement. `global` is the result of the global rule.
-    pub fn evaluate(&self, principal: &User, global: MfaReason) -> MfaRequirement {
-        let not_required = |reason| MfaRequirement {
-            factors: Vec::new(),
-            reason,
-        };
+    pub fn evaluate(&self, principal: &User, global: MfaRequirement) -> MfaRequirement {
         let is_exempt = |bypass: &AttributeTrigger| {
             let applies = |user: &User| {
                 bypass.evaluate(user).is_certain()
@@ -219,24 +224,29 @@ impl FactorPolicy {
             applies(principal) && applies(&principal.without_origin(AttributeOrigin::Hook))
         };
         if self.bypass_all {
-            return not_required(MfaReason::ServiceBypass);
+            return MfaRequirement::none(MfaReason::ServiceBypass);
         }
         if self.bypass.as_ref().is_some_and(is_exempt) {
-            return not_required(MfaReason::ExemptUser);
+            return MfaRequirement::none(MfaReason::ExemptUser);
         }
         let is_triggered = match &self.trigger {
             _ if self.factors.is_empty() => false,
             None => true,
             Some(trigger) => trigger.evaluate(principal).is_possible(),
         };
-        let (required, reason) = match global {
-            _ if is_triggered => (self.factors.clone(), MfaReason::Definition),
-            MfaReason::GlobalRule => (Factor::ALL.to_vec(), global),
-            _ => (Vec::new(), global),
+        let required = if is_triggered {
+            // A session has one factor, so the definition decides if no factor satisfies both.
+            MfaRequirement {
+                factors: intersect_or_first(self.factors.clone(), &global.factors),
+                reason: MfaReason::Definition,
+            }
+        } else {
+            global
         };
+
         MfaRequirement {
-            factors: intersect_or_first(required, &self.requested),
-            reason,
+            factors: intersect_or_first(required.factors, &self.requested),
+            reason: required.reason,
         }
     }
 }
@@ -340,10 +350,48 @@ mod tests {
                 protocol,
             };
             assert_eq!(
-                evaluate_global_rule(&factors_config(settings), &jane, &context),
+                evaluate_global_rule(&factors_config(settings), &jane, &context).reason,
                 reason,
                 "{settings} {context:?}"
             );
+        }
+    }
+
+    /// Evaluates the global rule for jane.
+    fn global_result(required_for: &str, providers: &str) -> MfaRequirement {
+        let settings =
+            format!("required_for = [\"{required_for}\"]\nrequired_providers = [{providers}]");
+        let context = MfaContext {
+            now: WallMs::ZERO,
+            is_exempt_network: false,
+            protocol: None,
+        };
+        evaluate_global_rule(&factors_config(&settings), &user_with(&[]), &context)
+    }
+
+    #[test]
+    fn only_a_definition_overrides_the_factors_of_the_global_rule() {
+        use Factor::{Duo, SecurityKey, Totp};
+        for (required_for, defined, requested, expected) in [
+            ("*", vec![], vec![], vec![SecurityKey, Duo]),
+            ("*", vec![], vec![Totp], vec![SecurityKey, Duo]),
+            ("*", vec![], vec![Duo], vec![Duo]),
+            ("*", vec![Totp, SecurityKey], vec![], vec![SecurityKey]),
+            ("*", vec![Totp, SecurityKey], vec![Totp], vec![SecurityKey]),
+            ("*", vec![Totp], vec![], vec![Totp]),
+            ("lee", vec![Totp, Duo], vec![], vec![Totp, Duo]),
+            ("lee", vec![], vec![], vec![]),
+        ] {
+            let policy = FactorPolicy {
+                factors: defined,
+                requested,
+                ..FactorPolicy::default()
+            };
+            let global = global_result(required_for, r#""mfa-duo", "mfa-webauthn""#);
+
+            let required = policy.evaluate(&user_with(&[]), global);
+
+            assert_eq!(required.factors, expected, "{required_for} {policy:?}");
         }
     }
 
@@ -428,8 +476,9 @@ mod tests {
             (&any_factor_requesting_key, &staff_user, false, &key),
             (&totp_requesting_key, &staff_user, false, &totp),
         ] {
+            let global = global_result(if required_globally { "*" } else { "lee" }, "");
             assert_eq!(
-                &policy.required_factors(user, required_globally),
+                &policy.evaluate(user, global).factors,
                 required,
                 "{policy:?} {user:?}"
             );
@@ -461,7 +510,7 @@ mod tests {
         ] {
             let policy = policy_with(configured).with_asserted_factors(asserted);
             assert_eq!(
-                &policy.required_factors(user, false),
+                &policy.required_factors(user),
                 required,
                 "{policy:?} {user:?}"
             );

@@ -1,5 +1,8 @@
 //! The kinds of second factors, and their names.
 
+use castor_config::MfaConfig;
+use castor_config::types::MfaProvider;
+
 /// The factor name in the audit log when a bypass code was used.
 pub const BYPASS_CODE_AUDIT_NAME: &str = "mfa-gauth, by a pass for a day";
 
@@ -38,6 +41,22 @@ impl Factor {
     pub const ALL: [Self; 3] = [Self::SecurityKey, Self::Totp, Self::Duo];
     /// The kinds that users enroll at Castor.
     pub const BUILT_IN: [Self; 2] = [Self::SecurityKey, Self::Totp];
+
+    /// Returns the kinds that satisfy `factors.required_for`, strongest first.
+    pub fn accepted_by_global_rule(config: &MfaConfig) -> Vec<Self> {
+        let named = &config.required_providers;
+        let is_accepted = |factor: &Self| named.is_empty() || named.contains(&factor.provider());
+        Self::ALL.into_iter().filter(is_accepted).collect()
+    }
+
+    /// Returns the kind as the configuration names it.
+    pub fn provider(self) -> MfaProvider {
+        match self {
+            Self::SecurityKey => MfaProvider::SecurityKey,
+            Self::Totp => MfaProvider::Totp,
+            Self::Duo => MfaProvider::Duo,
+        }
+    }
 
     /// Returns the external names.
     pub fn names(self) -> &'static FactorNames {

@@ -20,7 +20,7 @@ use castor_sso::factors::kinds::{
 };
 use castor_sso::factors::record::{AddAuthenticatorError, sanitize_name};
 use castor_sso::factors::{CodePurpose, CodeVerification, MfaManager, MfaRecord};
-use castor_sso::gate::{has_duo, may_enroll, owns_mfa_record};
+use castor_sso::gate::{factors_to_enroll, has_duo, may_enroll, owns_mfa_record};
 use castor_sso::mail::AccountEvent;
 use castor_sso::sign_in::login::bind_mfa_owner;
 use castor_sso::sign_in::sites::ACCOUNT;
@@ -58,6 +58,18 @@ impl SignedInRequest {
         if !record.is_protected() && !has_duo(&context.sso.config.load()) && !may_enroll(&context) {
             return Err(Box::new(self.flash_error("", "account_not_here", &[])));
         }
+
+        // A first factor that the global rule does not accept would lock the user out of this page.
+        let config = context.sso.config.load();
+        if let [accepted] = *factors_to_enroll(&config, &self.session.tgt.principal)
+            && accepted != factor
+            && !record.is_protected()
+        {
+            let key = format!("account_demanded_by_{}", accepted.names().slug);
+            let name = ("name", config.web.title.clone());
+            return Err(Box::new(self.flash_error("", &key, &[name])));
+        }
+
         if record.is_full(factor) {
             return Err(Box::new(self.flash_error("", "account_full", &[])));
         }

@@ -66,6 +66,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             sessions_total => found.total,
             applications,
             passkeys,
+            organization => request.site.sso.config.load().web.title.as_str(),
             demands => requirements.iter().map(requirement_row).collect::<Vec<_>>(),
             frozen => !factors.is_writable(),
             // The most popular factor comes first.

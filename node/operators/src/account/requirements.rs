@@ -4,8 +4,7 @@ use super::SignedInRequest;
 use castor_services::access::AccessDecision;
 use castor_services::definition::DefinitionStatus;
 use castor_services::factors::Factor;
-use castor_services::rules::is_listed_or_wildcard;
-use castor_sso::gate::has_duo;
+use castor_sso::gate::{factors_to_enroll, has_duo};
 
 /// A rule that requires a second factor.
 pub(super) struct FactorRequirement {
@@ -36,21 +35,20 @@ impl SignedInRequest {
         let tgt = &self.session.tgt;
         let sso = &self.site.sso;
         let mut requirements = Vec::new();
-        // A user needs no built-in factor where Duo is accepted.
-        let has_duo = has_duo(&self.site.sso.config.load());
-        if !has_duo
-            && is_listed_or_wildcard(&sso.config.load().factors.demanded_of, &tgt.principal)
-                .is_possible()
-        {
+        let accepted = factors_to_enroll(&sso.config.load(), &tgt.principal);
+        if !accepted.is_empty() {
             requirements.push(FactorRequirement {
                 service: None,
-                accepted: Factor::BUILT_IN.to_vec(),
+                accepted,
             });
         }
+
+        // A user needs no built-in factor where Duo is accepted.
+        let has_duo = has_duo(&sso.config.load());
         let (snapshot, context) = (sso.services.snapshot(), self.context());
         let access_request = context.access_request();
         for service in snapshot.iter() {
-            let mut accepted = service.factors.required_factors(&tgt.principal, false);
+            let mut accepted = service.factors.required_factors(&tgt.principal);
             if has_duo && accepted.contains(&Factor::Duo) {
                 continue;
             }

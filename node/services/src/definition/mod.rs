@@ -505,10 +505,7 @@ impl RegisteredService {
     /// Returns whether the service accepts an existing session. If not, the user must log in again.
     pub fn accepts_session(&self, session: &SessionFacts<'_>) -> bool {
         let forces_login = self.factors.force_login
-            && !self
-                .factors
-                .required_factors(session.principal, false)
-                .is_empty();
+            && !self.factors.required_factors(session.principal).is_empty();
         !forces_login
             && self.accepts_method_of(session.principal)
             && self.access.sso_enabled()

@@ -60,7 +60,7 @@ pub struct ClientInfo {
     pub https: bool,
     /// The language in the parameter `locale`, or from the language switch.
     pub locale: Option<LocaleTag>,
-    /// The second factor that the service requests with the parameter `authn_method`.
+    /// The second factor that the parameter or header `authn_method` requests.
     pub authn_method: Option<String>,
     /// Set if an API client logs in without a browser.
     pub api_protocol: Option<AccessProtocol>,
@@ -103,7 +103,7 @@ impl ClientInfo {
             started,
             arrived_at: sso.tickets.now(),
             locale: language::requested_locale(request.uri().query(), request.headers()),
-            authn_method: request.uri().query().and_then(parse_authn_method),
+            authn_method: parse_authn_method(request.headers(), request.uri().query()),
             api_protocol: api_protocol(sso.prefix(), request.uri().path()),
             is_path_rewritten: request.extensions().get::<PathRewritten>().is_some()
                 || !request.uri().path().ends_with(LOGIN),
@@ -121,13 +121,19 @@ fn api_protocol(prefix: &str, path: &str) -> Option<AccessProtocol> {
     }
 }
 
-fn parse_authn_method(query: &str) -> Option<String> {
-    if !query.contains("authn_method=") {
-        return None;
+/// Returns the requested MFA provider. As in Apereo CAS, a reverse proxy can request one in a
+/// header, which takes precedence over the query.
+fn parse_authn_method(headers: &HeaderMap, query: Option<&str>) -> Option<String> {
+    const NAME: &str = "authn_method";
+    if let Some(value) = headers.get(NAME).filter(|value| !value.is_empty()) {
+        return Some(String::from_utf8_lossy(value.as_bytes()).into_owned());
     }
+
+    let query = query.filter(|query| query.contains(NAME))?;
     let form = Form::parse(query.as_bytes()).ok()?;
-    let value = form.single("authn_method").ok()??;
-    Some(value.to_owned()).filter(|value| !value.is_empty())
+    let mut parameters = form.iter();
+    let (_, value) = parameters.find(|(name, value)| *name == NAME && !value.is_empty())?;
+    Some(value.to_owned())
 }
 
 /// Middleware for every path of the CAS listener, including unknown ones. Identifies the client,

@@ -141,6 +141,36 @@ async fn no_route_bypasses_mfa() {
 }
 
 #[tokio::test]
+async fn authn_method_prompts_without_a_service() {
+    const PATH: &str = "/cas/login?authn_method=mfa-gauth";
+    let (mut fixture, mut phone) = start_fixture(&[]).await;
+    let node = &fixture.cluster.nodes[0];
+
+    let repeated = format!("{PATH}&authn_method=mfa-gauth");
+    let behind_proxy = browser().with_header("authn_method", "mfa-gauth");
+    for (mut browser, path) in [
+        (browser(), PATH),
+        (browser(), &repeated),
+        (behind_proxy, "/cas/login"),
+    ] {
+        let (prompt, _) = submit_password(&mut browser, node, path, CASUSER).await;
+        assert!(
+            prompt.body.contains(TOTP_PROMPT) && prompt.tgc().is_none(),
+            "{path}: {prompt:?}"
+        );
+    }
+
+    let with_session = &mut fixture.browser;
+    let prompt = with_session.get(&node.router, PATH).await;
+    assert!(prompt.body.contains(TOTP_PROMPT), "{prompt:?}");
+    submit_code(with_session, node, (&prompt, PATH), &phone.next_code()).await;
+    let again = with_session.get(&node.router, PATH).await;
+    assert!(again.status == 200 && !again.body.contains(TOTP_PROMPT));
+    let response = with_session.get(&node.router, LOGIN_BANK).await;
+    assert!(response.ticket().is_some(), "{response:?}");
+}
+
+#[tokio::test]
 async fn mfa_expires_while_session_continues() {
     let (fixture, mut phone) = start_fixture(&[]).await;
     let node = &fixture.cluster.nodes[0];

@@ -19,6 +19,7 @@ pub(crate) mod passkeys;
 mod password_change;
 mod records;
 mod refusals;
+mod required_providers;
 mod resets;
 mod theme;
 mod without_quorum;

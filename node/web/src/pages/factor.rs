@@ -273,6 +273,8 @@ pub enum FactorNotice {
     EnrollmentNotAllowed,
     /// The service requires a kind of factor that the user does not have.
     OtherKind,
+    /// Like `OtherKind`, but the account page does not accept the user's factors either.
+    KindNotAccepted,
     /// The factors under the user's name belong to another account.
     #[serde(rename = "OtherPerson")]
     OtherOwner,
@@ -300,9 +302,11 @@ impl FactorNotice {
             Self::RequiredSoon { .. } | Self::RecoveryCodeUsed { .. } | Self::Passkey => {
                 StatusCode::OK
             }
-            Self::EnrollmentNotAllowed | Self::OtherKind | Self::OtherOwner | Self::NoDuo => {
-                StatusCode::FORBIDDEN
-            }
+            Self::EnrollmentNotAllowed
+            | Self::OtherKind
+            | Self::KindNotAccepted
+            | Self::OtherOwner
+            | Self::NoDuo => StatusCode::FORBIDDEN,
         }
     }
 }
@@ -316,6 +320,7 @@ impl FactorNoticePage {
             FactorNotice::Passkey => ("passkey", "passkey_text", 0),
             FactorNotice::EnrollmentNotAllowed => ("not_here", "not_here_text", 0),
             FactorNotice::OtherKind => ("other_kind", "other_kind_text", 0),
+            FactorNotice::KindNotAccepted => ("other_kind", "kind_not_accepted_text", 0),
             FactorNotice::OtherOwner => ("other_person", "other_person_text", 0),
             FactorNotice::NoDuo => ("no_duo", "no_duo_text", 0),
         };

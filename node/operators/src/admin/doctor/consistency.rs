@@ -290,7 +290,11 @@ fn comparable_settings(settings: Vec<ResolvedSetting>) -> NamedContents {
 /// release's behavior.
 fn is_new_and_unused(setting: &ResolvedSetting) -> bool {
     match setting.key.as_str() {
-        UPSTREAM_SETTING => is_empty(setting.value.as_ref()),
+        UPSTREAM_SETTING
+        | "authn.file.name"
+        | "authn.rest.name"
+        | "factors.required_providers"
+        | "web.cookie.max_age" => is_empty(setting.value.as_ref()),
         "authn.show_password" => setting.value == Some(toml::Value::Boolean(true)),
         _ => false,
     }

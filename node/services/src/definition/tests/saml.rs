@@ -349,7 +349,7 @@ fn mfa_context_class_requires_second_factor() {
         let (service, report) = read_saml(&member);
         let service = service.unwrap_or_else(|| panic!("{class}: {report:?}"));
         assert_eq!(
-            service.factors.required_factors(&test_user(), false),
+            service.factors.required_factors(&test_user()),
             expected,
             "{class}"
         );

@@ -9,7 +9,8 @@ use super::GATE_FEATURE;
 use crate::factors::record::MAX_LOGIN_AGE_MS;
 use crate::factors::tokens;
 use crate::sign_in::Sso;
-use crate::sign_in::request::RequestContext;
+use crate::sign_in::request::{ClientInfo, RequestContext};
+use crate::sign_in::sites::ACCOUNT;
 use castor_cluster::tickets::Session;
 use castor_config::Config;
 use castor_proto::time::TicketTime;
@@ -85,28 +86,36 @@ pub(in crate::sign_in) fn missing_factors(
     service: Option<&RegisteredService>,
     principal: &User,
 ) -> Vec<Factor> {
-    let default_policy = FactorPolicy::default();
-    let policy = service.map_or(&default_policy, |service| &service.factors);
     let config = context.sso.config.load();
-    let facts = MfaContext {
-        now: context.arrival_date(),
-        is_exempt_network: principal.login.is_mfa_exempt,
-        protocol: context
-            .client
-            .api_protocol
-            .or(service.and_then(RegisteredService::login_protocol)),
+    let policy = match service {
+        Some(service) => &service.factors,
+        None => &FactorPolicy {
+            requested: requested_factors(&config, context.client),
+            ..FactorPolicy::default()
+        },
     };
-    let mut rule = evaluate_global_rule(&config.factors, principal, &facts);
+
+    let mut rule = global_requirement(context, service, principal);
+    let rule_names_duo = !rule.factors.is_empty()
+        && config
+            .factors
+            .required_providers
+            .contains(&Factor::Duo.provider());
     // An older node would treat unknown attributes as absent, and skip an MFA trigger.
     let may_be_misread = || {
         principal.attributes.has_source_outage()
             && !context.sso.tickets.all_support_format(GATE_FEATURE)
     };
-    if (policy.require_if_enrolled || may_be_misread())
+    if rule.factors.is_empty()
+        && (policy.require_if_enrolled || may_be_misread())
         && is_mfa_protected(context.sso, &principal.name)
     {
-        rule = MfaReason::GlobalRule;
+        rule = MfaRequirement {
+            factors: Factor::ALL.to_vec(),
+            reason: MfaReason::GlobalRule,
+        };
     }
+
     let MfaRequirement {
         factors: mut required,
         reason,
@@ -118,11 +127,16 @@ pub(in crate::sign_in) fn missing_factors(
     {
         required = Factor::ALL.to_vec();
     }
+
     // *Security*: an attacker with the password could enroll at Duo in place of a user who
-    // never has. Only a service definition may accept that risk, because any client can set
-    // `authn_method`.
+    // never has. Only a rule that names Duo may accept that risk, because any client can set
+    // `authn_method`. No rule can on the account page, where the user's other factors are changed.
     let duo = &config.factors.duo;
-    let distrusts_duo = service.is_some_and(is_site) || (duo.is_enabled() && duo.self_enrolment);
+    let distrusts_duo = if rule_names_duo {
+        service.is_some_and(is_account_page)
+    } else {
+        service.is_some_and(is_site) || (duo.is_enabled() && duo.self_enrolment)
+    };
     if required.contains(&Factor::Duo)
         && distrusts_duo
         && reason != MfaReason::Definition
@@ -130,6 +144,7 @@ pub(in crate::sign_in) fn missing_factors(
     {
         required = without_duo(&required);
     }
+
     let is_waived = required.contains(&Factor::Duo)
         && service.is_some_and(|service| principal.login.has_duo_waiver(service.id))
         && duo_fails_open(&context.sso.config.load(), service);
@@ -140,9 +155,55 @@ pub(in crate::sign_in) fn missing_factors(
     }
 }
 
-/// Returns the factors that an `authn_method` value requests. An unknown value accepts any
+/// Evaluates `factors.required_for` for a service, or for a login without one.
+fn global_requirement(
+    context: &RequestContext<'_>,
+    service: Option<&RegisteredService>,
+    principal: &User,
+) -> MfaRequirement {
+    let config = context.sso.config.load();
+    let facts = MfaContext {
+        now: context.arrival_date(),
+        is_exempt_network: principal.login.is_mfa_exempt,
+        protocol: context
+            .client
+            .api_protocol
+            .or(service.and_then(RegisteredService::login_protocol)),
+    };
+    let mut rule = evaluate_global_rule(&config.factors, principal, &facts);
+
+    // Where Duo is configured, users enroll their first factor on the account page, after Duo.
+    if !rule.factors.is_empty()
+        && !rule.factors.contains(&Factor::Duo)
+        && has_duo(&config)
+        && service.is_some_and(is_account_page)
+        && !is_mfa_protected(context.sso, &principal.name)
+    {
+        rule.factors.push(Factor::Duo);
+    }
+    rule
+}
+
+/// Returns whether a user who has enrolled these factors can reach the account page to add another.
+pub(in crate::sign_in) fn can_add_factor(
+    context: &RequestContext<'_>,
+    principal: &User,
+    enrolled: &[Factor],
+) -> bool {
+    let mut accepted = global_requirement(context, None, principal).factors;
+    accepted.retain(|factor| *factor != Factor::Duo);
+    enrolled.is_empty()
+        || accepted.is_empty()
+        || enrolled.iter().any(|factor| accepted.contains(factor))
+}
+
+/// Returns the factors that the client requests with `authn_method`. An unknown value accepts any
 /// factor, which is safer than none. The service is informed which one was used.
-pub(in crate::sign_in) fn requested_factors(config: &Config, id: &str) -> Vec<Factor> {
+pub(in crate::sign_in) fn requested_factors(config: &Config, client: &ClientInfo) -> Vec<Factor> {
+    let Some(id) = client.authn_method.as_deref() else {
+        return Vec::new();
+    };
+
     let duo = &config.factors.duo;
     match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
         Some(factor) if factor != Factor::Duo || duo.is_enabled() => vec![factor],
@@ -208,17 +269,34 @@ pub fn may_enroll(context: &RequestContext<'_>) -> bool {
     networks.is_empty() || context.is_from_network(networks)
 }
 
-/// Returns the number of whole days until a user without a factor needs one, or `None` if no
+/// Returns the number of whole days until a user needs a factor that they lack, or `None` if no
 /// reminder is due.
 pub(in crate::sign_in) fn days_until_mfa_required(sso: &Sso, principal: &User) -> Option<u64> {
     let config = sso.config.load();
     let remaining_ms = config.factors.ms_until_enforced(sso.tickets.wall_now());
-    // Duo enrolls users itself.
-    let is_affected = remaining_ms > 0
-        && !has_duo(&sso.config.load())
-        && is_listed_or_wildcard(&config.factors.demanded_of, principal).is_certain();
-    let factors = sso.factors.as_ref().filter(|_| is_affected)?;
-    (!factors.is_protected(&principal.name)).then_some(remaining_ms / DAY_MS)
+    if remaining_ms == 0
+        || !is_listed_or_wildcard(&config.factors.demanded_of, principal).is_certain()
+    {
+        return None;
+    }
+
+    let accepted = factors_to_enroll(&config, principal);
+    let record = sso.factors.as_ref()?.load_record(&principal.name).ok()?;
+    (!accepted.is_empty() && !record.can_satisfy(&accepted)).then_some(remaining_ms / DAY_MS)
+}
+
+/// Returns the built-in factors of which `factors.required_for` requires one from this user, now or
+/// after the grace period. The list is empty if Duo is enough, because Duo enrolls users itself.
+pub fn factors_to_enroll(config: &Config, principal: &User) -> Vec<Factor> {
+    let mut accepted = Factor::accepted_by_global_rule(&config.factors);
+    if !is_listed_or_wildcard(&config.factors.demanded_of, principal).is_possible()
+        || (has_duo(config) && accepted.contains(&Factor::Duo))
+    {
+        return Vec::new();
+    }
+
+    accepted.retain(|factor| *factor != Factor::Duo);
+    accepted
 }
 
 /// Returns whether this request comes from an exempt network, or from an API client with an
@@ -234,6 +312,10 @@ pub(super) fn is_exempt(context: &RequestContext<'_>) -> bool {
 /// Returns whether this is one of Castor's own sites. Service definitions have non-negative ids.
 pub(in crate::sign_in) fn is_site(service: &RegisteredService) -> bool {
     service.id < 0
+}
+
+fn is_account_page(service: &RegisteredService) -> bool {
+    service.id == ACCOUNT.id
 }
 
 /// Removes Duo from a requirement. If only Duo was required, any built-in factor is accepted

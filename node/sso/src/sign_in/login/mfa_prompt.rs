@@ -15,7 +15,7 @@ use crate::factors::kinds::{self, FactorContext};
 use crate::factors::metrics::MfaPromptOutcome;
 use crate::factors::{MfaRecord, RecordOwnership};
 use crate::sign_in::Sso;
-use crate::sign_in::gate::{has_duo, may_enroll, missing_factors};
+use crate::sign_in::gate::{can_add_factor, has_duo, may_enroll, missing_factors};
 use crate::sign_in::pending::renew_witness;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
@@ -71,12 +71,12 @@ pub(super) async fn prompt_or_enroll(
         if !enrolled.is_empty()
             || (has_duo(&context.sso.config.load()) && record.enrollment_code.is_none())
         {
-            return refuse_without_factor(
-                context,
-                request,
-                pending.user.name.as_str(),
-                FactorNotice::OtherKind,
-            );
+            let notice = if can_add_factor(context, &pending.user, &enrolled) {
+                FactorNotice::OtherKind
+            } else {
+                FactorNotice::KindNotAccepted
+            };
+            return refuse_without_factor(context, request, pending.user.name.as_str(), notice);
         }
         if record.enrollment_code.is_none() {
             if !may_enroll(context) {

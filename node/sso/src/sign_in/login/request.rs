@@ -141,8 +141,8 @@ pub fn resolve_login_request(
     let mut target = result?;
     // Every step of a login passes here, so the theme needs no cookie.
     context.use_service_theme(&target.service);
-    if let Some(id) = &context.client.authn_method {
-        let requested = requested_factors(&context.sso.config.load(), id);
+    let requested = requested_factors(&context.sso.config.load(), context.client);
+    if !requested.is_empty() {
         Arc::make_mut(&mut target.service).factors.requested = requested;
     }
     check_service_access(context, &target.address, &target.service)?;

@@ -108,8 +108,16 @@ async fn continue_with_session(
 ) -> Response {
     let is_owner_unclear =
         is_ownership_unresolved(context.sso, request.target.as_ref(), session).await;
+    let lacks_factor = || {
+        let principal = principal_for_request(context, &session.tgt.principal);
+        !missing_factors(context, request.service(), &principal).is_empty()
+    };
+
     let mut response = match &request.target {
         _ if request.flow.renew => reauthenticate(context, request, session).await,
+        None if context.client.authn_method.is_some() && lacks_factor() => {
+            prompt_for_factor(context, request, session).await
+        }
         None => render_logged_in(context, session),
         Some(target)
             if !accepts_session(context, session, &target.service)
@@ -117,28 +125,18 @@ async fn continue_with_session(
         {
             reauthenticate(context, request, session).await
         }
-        Some(target)
-            if is_owner_unclear
-                || !missing_factors(
-                    context,
-                    Some(&target.service),
-                    &principal_for_request(context, &session.tgt.principal),
-                )
-                .is_empty() =>
-        {
+        Some(target) if is_owner_unclear || lacks_factor() => {
             if request.gateway {
                 target
                     .responder
                     .send_without_ticket(context, NoTicketReason::InteractionRequired)
             } else {
-                match Box::pin(step_up_at_idp(context, request, session)).await {
-                    Some(redirect) => redirect,
-                    None => step_up(context, request, session).await,
-                }
+                prompt_for_factor(context, request, session).await
             }
         }
         Some(target) => confirm_or_grant(context, request, target, session, consent).await,
     };
+
     if let SessionCookie::Session {
         stale_key: true,
         fields,
@@ -152,6 +150,19 @@ async fn continue_with_session(
         );
     }
     response
+}
+
+/// Asks for the second factor that a session lacks, at its IdP if that can provide one.
+#[boxed]
+async fn prompt_for_factor(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    session: &Session,
+) -> Response {
+    match step_up_at_idp(context, request, session).await {
+        Some(redirect) => redirect,
+        None => step_up(context, request, session).await,
+    }
 }
 
 /// Prompts for credentials although the user has a session.

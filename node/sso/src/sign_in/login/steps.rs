@@ -26,8 +26,8 @@ use crate::factors::MfaRecord;
 use crate::factors::kinds::duo::client::DuoError;
 use crate::factors::metrics::{DuoOutcome, MfaPromptOutcome};
 use crate::sign_in::gate::{
-    HookCall, check_revocation, days_until_mfa_required, mark_exemption, may_enroll, mfa_ownership,
-    missing_factors, next_hook_event, run_hook,
+    HookCall, check_revocation, days_until_mfa_required, factors_to_enroll, mark_exemption,
+    may_enroll, mfa_ownership, missing_factors, next_hook_event, run_hook,
 };
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::LoginTarget;
@@ -82,7 +82,10 @@ pub(super) async fn start_enrollment(
     }
     match load_mfa_record(context, &auth.principal.name) {
         Ok((_, record)) => {
-            let required = Factor::BUILT_IN.to_vec();
+            let mut required = factors_to_enroll(&context.sso.config.load(), &auth.principal);
+            if required.is_empty() {
+                required = Factor::BUILT_IN.to_vec();
+            }
             start_mfa(context, request, auth, &record, required).await
         }
         Err(refusal) => *refusal,
