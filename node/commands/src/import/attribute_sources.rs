@@ -102,7 +102,7 @@ impl RepositoryDraft {
                 )
             }
             (_, "order" | "id" | "useallqueryattributes") => {
-                FieldMapping::NotNeeded("attribute sources are queried in the order of the file")
+                FieldMapping::Internal("attribute sources are queried in the order of the file")
             }
             (RepositoryKind::Ldap, _) => {
                 directories::map_field(field, value, &password_file(&source_name(kind, index)))
@@ -161,9 +161,9 @@ impl RepositoryDraft {
             | "isolateinternalqueries"
             | "connectiontimeout"
             | "requireallattributes"
-            | "querytype" => FieldMapping::NotNeeded("Castor uses its own limits for databases"),
+            | "querytype" => FieldMapping::Internal("Castor uses its own limits for databases"),
             _ if field.starts_with("pool.") => {
-                FieldMapping::NotNeeded("Castor uses its own limits for databases")
+                FieldMapping::Internal("Castor uses its own limits for databases")
             }
             _ => FieldMapping::Manual(NO_EQUIVALENT_NOTE.to_owned()),
         }
@@ -318,7 +318,7 @@ impl RepositoryOptions {
                     "set optional = false in each [[authn.attributes]] that a login needs",
                 ),
                 "expirationtimeunit" | "maximumcachesize" => {
-                    FieldMapping::NotNeeded("each source has its own cache")
+                    FieldMapping::Dropped("set cache in each table [[authn.attributes]]")
                 }
                 _ => continue,
             };
@@ -361,8 +361,8 @@ pub(super) fn import(
             Ok(value) if value.starts_with("{c") => {
                 directories::map_encrypted(field, &password_file(&source_name(kind, index)))
             }
-            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
-            Ok(_) if options.disabled => FieldMapping::NotNeeded(
+            Ok(value) if value.is_empty() => FieldMapping::Unset,
+            Ok(_) if options.disabled => FieldMapping::Internal(
                 "merger is NONE, so the attributes of this repository are not used",
             ),
             Ok(value) => repository.set_field(kind, index, field, property, value.trim()),

@@ -28,7 +28,7 @@ pub(super) fn import(
             };
             let part = match placeholders.resolve(&property.value) {
                 Err(error) => FieldMapping::Manual(error.to_string()),
-                Ok(value) if value.trim().is_empty() => FieldMapping::NotNeeded("not set"),
+                Ok(value) if value.trim().is_empty() => FieldMapping::Unset,
                 Ok(value) if let Some(reason) = find_mapping_error(key, name, &value) => {
                     FieldMapping::Manual(reason.to_string())
                 }

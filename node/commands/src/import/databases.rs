@@ -47,6 +47,8 @@ enum DatabaseImportError {
     Missing(&'static str),
     #[error("the value of {0} cannot be read")]
     Unreadable(String),
+    #[error("its state is not ACTIVE")]
+    Inactive,
     #[error("sql compares no column with the user name")]
     NoUserColumn,
     #[error(
@@ -84,12 +86,45 @@ struct JdbcProperties {
     unreadable: Option<String>,
 }
 
-/// Returns the tables, and records the result for each property in `outcomes`.
+/// Returns the tables, and records the result for each property in `outcomes`. `directory_names`
+/// cannot be given to a database.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
+    directory_names: Vec<String>,
     outcomes: &mut [PropertyOutcome],
 ) -> Option<Value> {
+    let mut tables = Vec::new();
+    for ((kind, index), group) in read_groups(properties, placeholders, directory_names, outcomes) {
+        match group.to_table(kind, index) {
+            Ok(table) => tables.push(table),
+            Err(reason) => directories::mark_unsupported(
+                outcomes,
+                &group.lines,
+                &format!("this database authentication cannot be imported: {reason}"),
+            ),
+        }
+    }
+
+    let is_principal_attribute =
+        |property: &&Property| property.canonical() == "cas.persondirectory.principalattribute";
+    if let Some(property) = properties
+        .iter()
+        .find(is_principal_attribute)
+        .filter(|_| !tables.is_empty())
+    {
+        directories::mark_unsupported(outcomes, &[property.line], PRINCIPAL_ATTRIBUTE_NOTE);
+    }
+    (!tables.is_empty()).then_some(Value::Array(tables))
+}
+
+/// Collects the properties of each handler, and records a first result for each.
+fn read_groups(
+    properties: &[Property],
+    placeholders: &Placeholders<'_>,
+    mut taken_names: Vec<String>,
+    outcomes: &mut [PropertyOutcome],
+) -> BTreeMap<(JdbcHandlerKind, usize), JdbcProperties> {
     let mut groups: BTreeMap<(JdbcHandlerKind, usize), JdbcProperties> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
@@ -110,7 +145,10 @@ pub(super) fn import(
         let file = password_file(&handler_name(kind, index));
         let mapping = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => directories::map_encrypted(field, &file),
-            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
+            Ok(value) if value.is_empty() => FieldMapping::Unset,
+            Ok(value) if field == "name" && !claim_name(value.trim(), &mut taken_names) => {
+                FieldMapping::Manual(directories::RENAMED_NOTE.to_owned())
+            }
             Ok(value) => {
                 group
                     .fields
@@ -119,7 +157,7 @@ pub(super) fn import(
             }
             Err(error) => FieldMapping::Manual(error.to_string()),
         };
-        let critical_fields = ["passwordencoder", "fielddisabled", "fieldexpired"];
+        let critical_fields = ["passwordencoder", "fielddisabled", "fieldexpired", "state"];
         if matches!(mapping, FieldMapping::Manual(_))
             && !group.fields.contains_key(field)
             && critical_fields
@@ -133,27 +171,20 @@ pub(super) fn import(
         }
         directories::record_mapping(outcomes, property.line, SETTING, mapping);
     }
-    let mut tables = Vec::new();
-    for ((kind, index), group) in groups {
-        match group.to_table(kind, index) {
-            Ok(table) => tables.push(table),
-            Err(reason) => directories::mark_unsupported(
-                outcomes,
-                &group.lines,
-                &format!("this database authentication cannot be imported: {reason}"),
-            ),
-        }
-    }
-    let is_principal_attribute =
-        |property: &&Property| property.canonical() == "cas.persondirectory.principalattribute";
-    if let Some(property) = properties
-        .iter()
-        .find(is_principal_attribute)
-        .filter(|_| !tables.is_empty())
-    {
-        directories::mark_unsupported(outcomes, &[property.line], PRINCIPAL_ATTRIBUTE_NOTE);
-    }
-    (!tables.is_empty()).then_some(Value::Array(tables))
+    groups
+}
+
+/// Adds a handler's name to `taken`, unless a database cannot have it.
+fn claim_name(name: &str, taken: &mut Vec<String>) -> bool {
+    // An unnamed handler gets a name of this form.
+    let is_reserved = name
+        .strip_prefix("sql")
+        .map(|rest| rest.trim_start_matches("-search"))
+        .is_some_and(|index| index.parse::<usize>().is_ok());
+    let is_free = !is_reserved && !taken.iter().any(|other| other.eq_ignore_ascii_case(name));
+
+    taken.push(name.to_owned());
+    is_free && directories::is_source_name(name)
 }
 
 fn handler_name(kind: JdbcHandlerKind, index: usize) -> String {
@@ -171,7 +202,9 @@ fn map_field(field: &str, value: &str, password_file: &str) -> FieldMapping {
     match field {
         "url" => JdbcUrl::map_property(value),
         "user" => set("the user in url"),
-        "name" => review("the database gets a new name. If service definitions require this handler, set name before the first login"),
+        "name" => set("name"),
+        "state" => FieldMapping::manual_unless(value.eq_ignore_ascii_case("active"), directories::INACTIVE_NOTE),
+        "credentialcriteria" => FieldMapping::Manual(directories::CRITERIA_NOTE.to_owned()),
         "password" => FieldMapping::Manual(format!("write this password into {password_file}")),
         "sql" => review(&format!("the query must return user_column and password_column; {CASE_SENSITIVE_NOTE}. Set id_column to the primary key. {NO_ENCODER_NOTE}")),
         "tableusers" => review(&format!("the search has become a query; {CASE_SENSITIVE_NOTE}. Add the primary key to it, and set id_column. {NO_ENCODER_NOTE}")),
@@ -182,7 +215,7 @@ fn map_field(field: &str, value: &str, password_file: &str) -> FieldMapping {
         "passwordencoder.characterencoding" => FieldMapping::manual_unless(is_utf8(value), ENCODING_NOTE),
         "passwordencoder.strength" => FieldMapping::manual_unless(value.parse().is_ok_and(|cost: u32| cost <= 15), HASH_COST_NOTE),
         _ if field.starts_with("principalattributelist") => FieldMapping::NeedsReview(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
-        _ if DRIVER_FIELDS.contains(&field) || field.starts_with("pool.") => FieldMapping::NotNeeded("Castor uses its own limits and names for databases"),
+        _ if DRIVER_FIELDS.contains(&field) || field.starts_with("pool.") => FieldMapping::Internal("Castor uses its own limits and order for databases"),
         _ => FieldMapping::Manual("has no equivalent: see docs/operating/passwords.md".to_owned()),
     }
 }
@@ -202,6 +235,13 @@ impl JdbcProperties {
         if let Some(name) = &self.unreadable {
             return Err(DatabaseImportError::Unreadable(name.clone()));
         }
+        if self
+            .field("state")
+            .is_some_and(|state| !state.eq_ignore_ascii_case("active"))
+        {
+            return Err(DatabaseImportError::Inactive);
+        }
+
         let query = match kind {
             JdbcHandlerKind::Query => self.convert_query()?,
             JdbcHandlerKind::Search => self.convert_search()?,
@@ -217,7 +257,13 @@ impl JdbcProperties {
             .collect();
         let format = self.hash_format()?;
         let texts = [
-            ("name", Some(handler_name(kind, index))),
+            (
+                "name",
+                Some(
+                    self.field("name")
+                        .map_or_else(|| handler_name(kind, index), str::to_owned),
+                ),
+            ),
             ("url", Some(jdbc.url.clone())),
             (
                 "password_file",

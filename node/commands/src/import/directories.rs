@@ -11,6 +11,7 @@ use toml::{Table, Value};
 
 use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::{Placeholders, Property};
+use super::rule::{same_behavior, unset};
 use super::transformation;
 use super::values::{ValueError, parse_bool};
 use castor_config::DirectoryConfigs;
@@ -34,6 +35,8 @@ pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
 
 pub(super) const SETTING: &str = "authn.ldap";
 const PREFIX: &str = "cas.authn.ldap";
+/// The default of `password-policy.warning-days`.
+const DEFAULT_WARNING_PERIOD: &str = "30d";
 
 /// Attribute aliases, each with the name that servers return.
 const ATTRIBUTE_ALIASES: [(&str, &str); 4] = [
@@ -57,9 +60,17 @@ const ESSENTIAL_KEYS: [&str; 5] = ["name", "urls", "start_tls", "base", "filter"
 const START_TLS_NOTE: &str = "start_tls = true, so that passwords are not sent unencrypted: check that the server supports \
      StartTLS, or use an ldaps:// URL";
 
+pub(super) const RENAMED_NOTE: &str = "the source cannot have this name, which is taken or has other characters than letters, digits \
+     and -_. Change the service definitions that require or exclude it";
+pub(super) const INACTIVE_NOTE: &str = "Apereo CAS uses this handler only for services that require it, so it is not enabled. If you \
+     enable it, its users can log in to every service that does not exclude it";
+pub(super) const CRITERIA_NOTE: &str = "users whose names do not match can now log in at this source too: exclude them in its filter \
+     or query";
+
 /// Fields for which Castor needs no setting.
-const TUNING_FIELDS: [&str; 13] = [
+const TUNING_FIELDS: [&str; 14] = [
     "order",
+    "connectionstrategy",
     "minpoolsize",
     "blockwaittime",
     "idletime",
@@ -80,8 +91,14 @@ pub(super) enum FieldMapping {
     Set(&'static str, Value),
     /// The value is imported, but the operator should review it.
     NeedsReview(Value, String),
-    /// Castor needs no setting for this.
-    NotNeeded(&'static str),
+    /// The value is empty.
+    Unset,
+    /// The value was found to describe Castor's behavior.
+    Same,
+    /// See [`Rule::Internal`](super::rule::Rule::Internal).
+    Internal(&'static str),
+    /// Castor behaves differently, but grants no more.
+    Dropped(&'static str),
     /// The operator has to decide.
     Manual(String),
 }
@@ -91,7 +108,7 @@ impl FieldMapping {
     /// the same way.
     pub(super) fn manual_unless(is_same: bool, difference: &str) -> Self {
         if is_same {
-            Self::NotNeeded("Castor does the same")
+            Self::Same
         } else {
             Self::Manual(difference.to_owned())
         }
@@ -122,13 +139,8 @@ pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldM
         FieldMapping::Set(key, Value::Array(items.collect()))
     };
     match field {
-        "name"
-            if value != "file"
-                && !value.contains(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)) =>
-        {
-            text("name", value)
-        }
-        "type" => FieldMapping::NotNeeded("the other properties determine how users are looked up"),
+        "name" if is_source_name(value) => text("name", value),
+        "type" => FieldMapping::Internal("the other properties determine how users are looked up"),
         "ldapurl" | "ldapurls" => list("urls", value),
         "basedn" if value.contains('|') => {
             let bases = value
@@ -138,9 +150,7 @@ pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldM
         }
         "basedn" => text("base", value),
         "searchfilter" | "userfilter" => text("filter", value),
-        "subtreesearch" if parse_bool(value) == Ok(true) => {
-            FieldMapping::NotNeeded("the whole tree below base is searched")
-        }
+        "subtreesearch" if parse_bool(value) == Ok(true) => FieldMapping::Same,
         "subtreesearch" => text("scope", "one"),
         "passwordpolicy.warningdays" if value.parse::<u16>().is_ok() => {
             text("warn_before", &format!("{value}d"))
@@ -153,7 +163,7 @@ pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldM
         "usestarttls" => {
             FieldMapping::Set("start_tls", Value::Boolean(parse_bool(value) == Ok(true)))
         }
-        "usessl" => FieldMapping::NotNeeded("ldaps:// in the URL has the same effect"),
+        "usessl" => FieldMapping::Internal("ldaps:// in the URL has the same effect"),
         "principalattributeid" => text("user_name", primary_attribute_name(value)),
         "principalattributelist" | "additionalattributes" => list("attributes", value),
         "trustcertificates" if value.starts_with("classpath:") => FieldMapping::Manual(
@@ -164,11 +174,18 @@ pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldM
             Ok(size) => FieldMapping::Set("connections", Value::Integer(size)),
             Err(_) => FieldMapping::Manual("is not a number".to_owned()),
         },
-        "hostnameverifier" if !value.eq_ignore_ascii_case("any") => {
-            FieldMapping::NotNeeded("the host name is always verified")
-        }
+        "hostnameverifier" => FieldMapping::manual_unless(
+            value.eq_ignore_ascii_case("default"),
+            "the host name in the certificate is always verified",
+        ),
         _ => compare_behavior(field, value),
     }
+}
+
+/// Returns whether a directory or a database can have the name of this handler.
+pub(super) fn is_source_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    !["file", "rest"].contains(&name) && name.chars().all(is_allowed)
 }
 
 /// Maps a field for which Castor has no setting.
@@ -198,13 +215,12 @@ fn compare_behavior(field: &str, value: &str) -> FieldMapping {
         "enhancewithentryresolver" => {
             FieldMapping::manual_unless(!is_off, "Castor always reads the entry and its attributes")
         }
-        "connectionstrategy" => FieldMapping::manual_unless(
-            !equals("dns_srv"),
-            "Castor reads no SRV records: list the servers in urls",
-        ),
-        "name" => FieldMapping::Manual(
-            "the directory gets another name: check service definitions that require it".to_owned(),
-        ),
+        "connectionstrategy" if equals("dns_srv") => {
+            FieldMapping::Manual("Castor reads no SRV records: list the servers in urls".to_owned())
+        }
+        "name" => FieldMapping::Manual(RENAMED_NOTE.to_owned()),
+        "state" => FieldMapping::manual_unless(equals("active"), INACTIVE_NOTE),
+        "credentialcriteria" => FieldMapping::Manual(CRITERIA_NOTE.to_owned()),
         "passwordpolicy.enabled" | "passwordpolicy.accountstatehandlingenabled" => {
             FieldMapping::manual_unless(
                 !is_off,
@@ -213,18 +229,27 @@ fn compare_behavior(field: &str, value: &str) -> FieldMapping {
         }
         "passwordpolicy.strategy" => FieldMapping::manual_unless(
             equals("default"),
-            "Castor detects only the usual account states: exclude other users in filter",
+            "Castor detects only the usual account states, so other users whom this strategy refuses can \
+             now log in: exclude them in filter",
         ),
-        "passwordpolicy.type"
-        | "passwordpolicy.loginfailures"
-        | "passwordpolicy.displaywarningonmatch" => {
-            FieldMapping::NotNeeded("Castor detects account states automatically")
+        "passwordpolicy.type" => FieldMapping::manual_unless(
+            ["generic", "ad", "freeipa"].into_iter().any(equals),
+            "Castor does not know the account states of this server, so every user whose bind \
+             succeeds can now log in: exclude the others in filter",
+        ),
+        "passwordpolicy.loginfailures" => {
+            FieldMapping::Dropped("the directory's own policy decides when an account is locked")
         }
-        _ if field.starts_with("passwordpolicy.warn") => {
-            FieldMapping::NotNeeded("Castor warns before a password expires")
+        _ if field.starts_with("passwordpolicy.policyattributes") => FieldMapping::Manual(
+            "users whom this attribute blocks can now log in: exclude them in filter".to_owned(),
+        ),
+        _ if field.starts_with("passwordpolicy.warn")
+            || field == "passwordpolicy.displaywarningonmatch" =>
+        {
+            FieldMapping::Dropped("Castor warns all users, for the period in warn_before")
         }
         _ if TUNING_FIELDS.contains(&field) || field.starts_with("validator.") => {
-            FieldMapping::NotNeeded("Castor uses its own limits and order for LDAP directories")
+            FieldMapping::Internal("Castor uses its own limits and order for LDAP directories")
         }
         _ => FieldMapping::Manual("has no equivalent: see docs/operating/directory.md".to_owned()),
     }
@@ -453,7 +478,13 @@ pub(super) fn record_mapping(
         FieldMapping::NeedsReview(value, reason) => {
             (ImportStatus::NeedsReview(vec![(setting, value)]), reason)
         }
-        FieldMapping::NotNeeded(reason) => (ImportStatus::NotNeeded, reason.to_owned()),
+        FieldMapping::Unset => unset(),
+        FieldMapping::Same => same_behavior(),
+        FieldMapping::Internal(reason) => (ImportStatus::NotNeeded, reason.to_owned()),
+        FieldMapping::Dropped(reason) => (
+            ImportStatus::NotSupported { security: false },
+            reason.to_owned(),
+        ),
         FieldMapping::Manual(reason) => (ImportStatus::NotSupported { security: true }, reason),
     };
     if let Some(row) = outcomes.iter_mut().find(|row| row.line == line) {
@@ -501,9 +532,9 @@ pub(super) fn import(
             Ok(value) if value.starts_with("{c") => {
                 map_encrypted(field, &password_file(&name_of(index)))
             }
-            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
+            Ok(value) if value.is_empty() => FieldMapping::Unset,
             Ok(_) if field == "dnformat" && uses_search(properties, placeholders, index) => {
-                FieldMapping::NotNeeded(
+                FieldMapping::Internal(
                     "Apereo CAS ignores it, because this type searches for users",
                 )
             }
@@ -526,8 +557,12 @@ pub(super) fn import(
         let name = name_of(index);
         let own_name = has_several.then_some(name.as_str());
         directory.fill_defaults(own_name, &password_file(&name), outcomes);
+        directory.set_default("warn_before", DEFAULT_WARNING_PERIOD);
         directory.deduplicate_name(&complete, &name, outcomes);
-        match directory.drop_invalid_keys(&complete, outcomes) {
+        let checked = directory
+            .drop_invalid_keys(&complete, outcomes)
+            .and_then(|()| require_active(properties, placeholders, index));
+        match checked {
             Ok(()) => complete.push(Value::Table(directory.table)),
             Err(reason) => {
                 let message = format!(
@@ -542,6 +577,24 @@ pub(super) fn import(
         (!complete.is_empty()).then_some(Value::Array(complete)),
         incomplete,
     )
+}
+
+/// Fails for a directory on standby, or one whose state cannot be read.
+fn require_active(
+    properties: &[Property],
+    placeholders: &Placeholders<'_>,
+    index: usize,
+) -> anyhow::Result<()> {
+    let is_state =
+        |property: &&Property| split_ldap_property(&property.canonical()) == Some((index, "state"));
+    let Some(state) = properties.iter().find(is_state) else {
+        return Ok(());
+    };
+
+    match placeholders.resolve(&state.value) {
+        Ok(state) if state.is_empty() || state.trim().eq_ignore_ascii_case("active") => Ok(()),
+        _ => bail!("its state is not ACTIVE"),
+    }
 }
 
 /// Returns whether Apereo CAS searches for users in this directory, rather than building their DN

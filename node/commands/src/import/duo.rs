@@ -7,8 +7,9 @@ use toml::Value;
 
 use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
 use super::directories::split_index;
-use super::group::{FALSE_VALUES, FieldRule, FieldRules, PropertyGroup};
+use super::group::PropertyGroup;
 use super::properties::{Placeholders, Property};
+use super::rule::{FALSE_VALUES, Rule, Rules, TRUE_VALUES};
 use super::values::SettingList;
 
 pub(super) const SECTION: &str = "factors.duo";
@@ -18,52 +19,44 @@ const PREFIX: &str = "cas.authn.mfa.duo";
 const SECRET_FILE: &str = "/etc/castor/duo-secret";
 const SECRET_CHARS: usize = 40;
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["duoapplicationkey"],
-        FieldRule::ManualUnless(
-            &[],
+        Rule::Manual(
             "belongs to the iframe prompt, which Duo has retired. Castor uses the Universal \
              Prompt: check in Duo's Admin Panel that it is enabled for this application",
         ),
     ),
     (
         &["duoadmin"],
-        FieldRule::Dropped("Castor does not call Duo's Admin API: manage devices at Duo"),
+        Rule::Dropped("Castor does not call Duo's Admin API: manage devices at Duo"),
     ),
     (
         &["accountstatusenabled"],
-        FieldRule::NotNeeded("Duo's prompt checks the account status"),
+        Rule::DroppedUnless(TRUE_VALUES, "Duo's prompt always checks the account status"),
     ),
     (
         &["collectduoattributes"],
-        FieldRule::Dropped("services receive no attributes from Duo"),
+        Rule::Dropped("services receive no attributes from Duo"),
     ),
     (
         &["sessionstoragetype"],
-        FieldRule::NotNeeded("users can return from Duo to any node"),
+        Rule::Internal("users can return from Duo to any node"),
     ),
     (
         &["name", "order", "rank"],
-        FieldRule::NotNeeded("Castor supports one Duo provider, and uses its own order of factors"),
-    ),
-    (
-        &["trusteddeviceenabled"],
-        FieldRule::Dropped("factors.remember says how long a browser is remembered"),
+        Rule::Dropped("Castor has one Duo provider, without a name or a rank"),
     ),
     (
         &["registration"],
-        FieldRule::Dropped(
+        Rule::Dropped(
             "Castor does not redirect to an enrollment page: let users enroll in Duo's prompt",
         ),
     ),
-    (
-        &["bypass."],
-        FieldRule::Dropped(super::sign_in::BYPASS_NOTE),
-    ),
+    (&["bypass."], Rule::Dropped(super::rules::BYPASS_NOTE)),
     (
         &["passwordlessauthenticationenabled"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "Duo is only a second factor: users need a password or an external IdP",
         ),
@@ -112,9 +105,6 @@ pub(super) fn import(
         let note = "only one Duo provider is supported, and the first is imported: use mfa-duo in the \
              service definitions that name this one";
         other.write_outcomes(&unsupported, note, outcomes);
-    }
-    if keys.is_empty() {
-        warn_if_duo_required(properties, outcomes);
     }
     keys
 }
@@ -170,22 +160,4 @@ fn convert_group(group: &mut PropertyGroup) -> SettingList {
         keys.push((key, value));
     }
     keys
-}
-
-/// Warns if the source requires Duo for all users although Duo was not imported.
-fn warn_if_duo_required(properties: &[Property], outcomes: &mut [PropertyOutcome]) {
-    let requires_duo = |property: &&Property| {
-        property.canonical().ends_with(".globalproviderid") && property.value.contains("duo")
-    };
-    for property in properties.iter().filter(requires_duo) {
-        let mut rows = outcomes.iter_mut();
-        if let Some(row) = rows.find(|row| row.line == property.line && row.name == property.name)
-            && let ImportStatus::Mapped(keys) = &row.status
-        {
-            row.status = ImportStatus::NeedsReview(keys.clone());
-            row.note.push_str(
-                ": set up [factors.duo], or every user needs a TOTP app or a security key",
-            );
-        }
-    }
 }

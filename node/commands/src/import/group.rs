@@ -7,24 +7,8 @@ use toml::Value;
 
 use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::{Placeholders, Property};
+use super::rule::{FALSE_VALUES, Rules, unset};
 use super::values::ValueError;
-
-/// Classifies a field that has no corresponding setting.
-#[derive(Clone, Copy)]
-pub(super) enum FieldRule {
-    /// Castor needs no setting for this.
-    NotNeeded(&'static str),
-    /// Not supported, but irrelevant to access control.
-    Dropped(&'static str),
-    /// The operator has to decide, unless the lowercased value is one of these.
-    ManualUnless(&'static [&'static str], &'static str),
-}
-
-/// Field name prefixes and their rule. The first match applies.
-pub(super) type FieldRules = &'static [(&'static [&'static str], FieldRule)];
-
-/// The strings that Spring parses as false.
-pub(super) const FALSE_VALUES: &[&str] = &["false", "no", "off", "0"];
 
 /// One property of a group.
 pub(super) struct GroupField {
@@ -160,31 +144,21 @@ impl PropertyGroup {
         }
     }
 
-    /// Classifies the fields that have no result yet.
-    pub(super) fn apply_rules(&mut self, rules: FieldRules) {
+    /// Classifies the fields that have no result yet. The first rule with a prefix of the field's
+    /// name applies.
+    pub(super) fn apply_rules(&mut self, rules: Rules) {
         for field in self
             .fields
             .iter_mut()
             .filter(|field| field.result.is_none())
         {
-            let value = field.value.as_deref().ok().map(str::to_ascii_lowercase);
+            let value = field.value.as_deref().ok();
             let matches_field =
                 |names: &[&str]| names.iter().any(|name| field.name.starts_with(name));
-            let rule = rules.iter().find(|(names, _)| matches_field(names));
-            let unsupported = |security| ImportStatus::NotSupported { security };
-            let result = match (rule.map(|(_, rule)| *rule), value.as_deref()) {
-                (_, Some("")) => (ImportStatus::NotNeeded, "not set"),
-                (None, _) => continue,
-                (Some(FieldRule::NotNeeded(note)), _) => (ImportStatus::NotNeeded, note),
-                (Some(FieldRule::Dropped(note)), _) => (unsupported(false), note),
-                (Some(FieldRule::ManualUnless(accepted, _)), Some(value))
-                    if accepted.contains(&value) =>
-                {
-                    (ImportStatus::NotNeeded, "Castor does the same")
-                }
-                (Some(FieldRule::ManualUnless(_, note)), _) => (unsupported(true), note),
+            field.result = match rules.iter().find(|(names, _)| matches_field(names)) {
+                Some((_, rule)) => Some(rule.classify(value)),
+                None => (value == Some("")).then(unset),
             };
-            field.result = Some((result.0, result.1.to_owned()));
         }
     }
 

@@ -10,26 +10,27 @@ use toml::Value;
 
 use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
 use super::directories::split_index;
-use super::group::{FieldRule, FieldRules, PropertyGroup};
+use super::group::PropertyGroup;
 use super::properties::{Placeholders, Property};
+use super::rule::{Rule, Rules};
 use super::values::SettingList;
 
 pub(super) const SECTION: &str = "hook";
 /// The file into which the operator writes the secret.
 const SECRET_FILE: &str = "/etc/castor/hook-secret";
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["method", "state"],
-        FieldRule::ManualUnless(&["get", "active"], "has no equivalent"),
+        Rule::ManualUnless(&["get", "active"], "has no equivalent"),
     ),
     (
         &["order", "id"],
-        FieldRule::NotNeeded("Castor has one login hook"),
+        Rule::Internal("Castor has one login hook"),
     ),
     (
         &["maximumretryattempts"],
-        FieldRule::Dropped("Castor calls the hook once"),
+        Rule::Dropped("Castor calls the hook once"),
     ),
 ];
 

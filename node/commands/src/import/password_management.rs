@@ -3,21 +3,17 @@
 //! Apereo CAS has separate connections for this, whereas Castor writes a password where it checks it. A connection is therefore
 //! imported only if an account source has the same address.
 
-use std::collections::BTreeMap;
-
 use regex::Regex;
 use toml::{Table, Value};
 
 use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
-use super::group::{FALSE_VALUES, FieldRule, FieldRules, PropertyGroup};
+use super::group::PropertyGroup;
 use super::jdbc::JdbcUrl;
 use super::old_names::current_name;
 use super::properties::{Placeholders, Property};
-use super::values::{format_duration, parse_bool, parse_duration_ms};
+use super::rule::{FALSE_VALUES, Rule, Rules, TRUE_VALUES, same_behavior};
+use super::values::{ImportedSettings, format_duration, parse_bool, parse_duration_ms};
 use super::{databases, directories};
-
-/// Each setting with its value and the property that it came from.
-type ImportedSettings = BTreeMap<&'static str, (Value, String)>;
 
 const QUESTIONS_NOTE: &str = "Castor has no security questions, so reset stays off. If a link and the user's second factor are enough, set recovery_address";
 const NO_SOURCE_NOTE: &str = "no imported account source matches: set change_password in authn.ldap or update_password in authn.sql, or link to your own page with web.help.password";
@@ -28,14 +24,14 @@ const ATTRIBUTE_FIELDS: &[&str] = &[
     "reset.emailattribute",
 ];
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["reset.crypto"],
-        FieldRule::NotNeeded("reset links need no keys of their own"),
+        Rule::Internal("reset links need no keys of their own"),
     ),
     (
         &["reset.mail.attributename"],
-        FieldRule::Dropped("links go to the one attribute in recovery_address"),
+        Rule::Dropped("links go to the one attribute in recovery_address"),
     ),
     (
         &[
@@ -44,41 +40,44 @@ const RULES: FieldRules = &[
             "reset.text",
             "reset.subject",
         ],
-        FieldRule::Dropped("the mails are built in: see docs/operating/pages.md#messages"),
+        Rule::Dropped("the mails are built in: see docs/operating/pages.md#messages"),
     ),
     (
         &["reset.sms", "jdbc.sqlfindphone"],
-        FieldRule::Dropped("links are sent only by email"),
+        Rule::Dropped("links are sent only by email"),
     ),
     (
         &["forgotusername", "jdbc.sqlfinduser"],
-        FieldRule::Dropped("Castor does not send forgotten user names"),
+        Rule::Dropped("Castor does not send forgotten user names"),
     ),
     (
         &["core.autologin", "autologin"],
-        FieldRule::Dropped("a reset never logs the user in"),
+        Rule::Dropped("a reset never logs the user in"),
     ),
     (
         &["reset.numberofuses"],
-        FieldRule::NotNeeded("a link changes the password once"),
+        Rule::DroppedUnless(&["1"], "a link changes the password once"),
     ),
     (
         &["reset.multifactorauthenticationenabled"],
-        FieldRule::ManualUnless(&["true"], "a user who has a second factor must present it"),
+        Rule::ManualUnless(
+            TRUE_VALUES,
+            "a user who has a second factor must present it",
+        ),
     ),
     (
         &[
             "reset.includeserveripaddress",
             "reset.includeclientipaddress",
         ],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
-            "a link works at any node and from any IP address",
+            "anyone who has a link can now use it, at any node and from any IP address: keep authn.reset.link_lifetime short",
         ),
     ),
     (
         &["reset.securityquestionsenabled"],
-        FieldRule::ManualUnless(FALSE_VALUES, QUESTIONS_NOTE),
+        Rule::ManualUnless(FALSE_VALUES, QUESTIONS_NOTE),
     ),
     (
         &[
@@ -87,14 +86,14 @@ const RULES: FieldRules = &[
             "policypattern",
             "history",
         ],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
-            "a directory applies its own policy; for SQL, set min_password_length",
+            "users can now choose passwords that this rule forbids: use the directory's own policy, or min_password_length for SQL",
         ),
     ),
     (
         &["googlerecaptcha"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "there is no CAPTCHA; authn.reset has the rate limits",
         ),
@@ -107,7 +106,7 @@ const RULES: FieldRules = &[
             "jdbc.pool",
             "jdbc.ddlauto",
         ],
-        FieldRule::NotNeeded(CONNECTION_NOTE),
+        Rule::Internal(CONNECTION_NOTE),
     ),
     (
         &[
@@ -119,7 +118,7 @@ const RULES: FieldRules = &[
             "rest",
             "core.enabled",
         ],
-        FieldRule::ManualUnless(&[], NO_SOURCE_NOTE),
+        Rule::Manual(NO_SOURCE_NOTE),
     ),
 ];
 
@@ -137,6 +136,8 @@ pub(super) fn import(
         }
     }
     if group.is_false("core.enabled") {
+        let (status, note) = same_behavior();
+        group.record("core.enabled", status, note);
         return group.write_outcomes(
             &ImportStatus::NotNeeded,
             "there is no password reset or change by default",
@@ -153,13 +154,15 @@ pub(super) fn import(
     }
     let mut questions = group.names_with_prefix("");
     questions.retain(|name| name.contains("securityquestions") && group.has(name));
-    if group.is_false("reset.securityquestionsenabled") {
+    // Apereo CAS asks security questions unless they are turned off.
+    let asks_questions = !group.is_false("reset.securityquestionsenabled");
+    if !asks_questions {
         for name in questions.drain(..) {
             group.record(&name, ImportStatus::NotNeeded, "security questions are off");
         }
     }
     // *Security*: a link alone must not replace a link and a question.
-    let allows_reset = questions.is_empty()
+    let allows_reset = !asks_questions
         && group
             .first_value(&["reset.mail.from", "reset.from"])
             .is_some();

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::super::table::{format_table, sanitize};
-use super::convert::{ConfigImport, ImportStatus, PropertyOutcome};
+use super::convert::{ConfigImport, ImportStatus, PropertyOutcome, format_settings};
 use super::rules;
 use castor_util::formatting::pluralize;
 
@@ -87,7 +87,8 @@ pub(super) fn status_label(outcome: &PropertyOutcome) -> &'static str {
     match outcome.status {
         ImportStatus::Mapped(_) => "mapped",
         ImportStatus::NeedsReview(_) => "to check",
-        ImportStatus::NotNeeded => "default anyway",
+        ImportStatus::Default => "default anyway",
+        ImportStatus::NotNeeded => "not needed",
         ImportStatus::Overridden => "overridden",
         ImportStatus::NotSupported { .. } => "not supported",
     }
@@ -110,6 +111,10 @@ pub(super) fn attention_summary(import: &ConfigImport) -> Option<String> {
 }
 
 pub(super) fn render_text(import: &ConfigImport) -> String {
+    render_properties(import) + &render_defaults(import)
+}
+
+fn render_properties(import: &ConfigImport) -> String {
     let (decisions, mut text) = (group_decisions(import), String::new());
     if !decisions.is_empty() {
         let mut rows = vec![
@@ -160,6 +165,30 @@ pub(super) fn render_text(import: &ConfigImport) -> String {
     text
 }
 
+fn render_defaults(import: &ConfigImport) -> String {
+    if import.defaults.is_empty() {
+        return String::new();
+    }
+
+    let mut rows = vec![["PROPERTY", "RESULT", "NOTE"].map(str::to_owned).to_vec()];
+    rows.extend(import.defaults.iter().map(|default| {
+        let settings = default.settings();
+        let (result, note) = if settings.is_empty() {
+            ("differs", default.note.to_owned())
+        } else {
+            (
+                "mapped",
+                format!("{}: {}", format_settings(&settings), default.note),
+            )
+        };
+        vec![default.property.to_owned(), result.to_owned(), note]
+    }));
+    format!(
+        "\nDefaults of Apereo CAS that the file relies on:\n\n{}",
+        format_table(&rows)
+    )
+}
+
 pub(super) fn render_json(import: &ConfigImport, toml: &str) -> Value {
     let outcomes = import.outcomes.iter().map(|outcome| {
         let keys = match &outcome.status {
@@ -167,7 +196,8 @@ pub(super) fn render_json(import: &ConfigImport, toml: &str) -> Value {
                 .iter()
                 .map(|(key, _)| castor_config::stored_key(key))
                 .collect(),
-            ImportStatus::NotNeeded
+            ImportStatus::Default
+            | ImportStatus::NotNeeded
             | ImportStatus::Overridden
             | ImportStatus::NotSupported { .. } => Vec::new(),
         };
@@ -188,10 +218,19 @@ pub(super) fn render_json(import: &ConfigImport, toml: &str) -> Value {
             .collect();
         json!({"lines": lines, "note": decision.note})
     });
+    let defaults = import.defaults.iter().map(|default| {
+        let settings = default.settings().into_iter();
+        let keys: Vec<&str> = settings
+            .map(|(key, _)| castor_config::stored_key(key))
+            .collect();
+        json!({"property": default.property, "keys": keys, "note": default.note})
+    });
+
     json!({
         "toml": toml,
         "properties": outcomes.collect::<Vec<_>>(),
         "decisions": decisions.collect::<Vec<_>>(),
+        "defaults": defaults.collect::<Vec<_>>(),
         "commands": import.commands,
         "not_supported_security": import.attention_count(),
     })

@@ -6,43 +6,36 @@ use toml::Value;
 
 use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
 use super::directories::split_index;
-use super::group::{FieldRule, FieldRules, PropertyGroup};
+use super::group::PropertyGroup;
 use super::properties::{Placeholders, Property};
+use super::rule::{Rule, Rules};
+use super::values::SettingList;
 use castor_config::redaction::redact_url;
 use castor_config::upstream::is_secure_url;
 
 pub(super) const SETTING: &str = "authn.rest.url";
+const NAME_SETTING: &str = "authn.rest.name";
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["method"],
-        FieldRule::ManualUnless(&["post"], "Castor sends POST"),
+        Rule::ManualUnless(&["post"], "Castor sends POST"),
     ),
     (
         &["state"],
-        FieldRule::ManualUnless(&["active"], "has no equivalent"),
+        Rule::ManualUnless(&["active"], "has no equivalent"),
     ),
-    (
-        &["order"],
-        FieldRule::NotNeeded("Castor has one REST service"),
-    ),
+    (&["order"], Rule::Internal("Castor has one REST service")),
     (
         &["charset"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             &["utf-8", "utf8"],
             "Castor sends the user name and password as UTF-8",
         ),
     ),
     (
         &["passwordencoder"],
-        FieldRule::ManualUnless(&["none"], "Castor sends the password as it was typed"),
-    ),
-    (
-        &["name"],
-        FieldRule::ManualUnless(
-            &[],
-            "the handler gets a fixed name: check service definitions that require it",
-        ),
+        Rule::ManualUnless(&["none"], "Castor sends the password as it was typed"),
     ),
 ];
 
@@ -62,14 +55,14 @@ enum RestImportError {
     RefusedByLoader(anyhow::Error),
 }
 
-/// Returns the URL of the first service that is compatible with the other imported `settings`.
+/// Returns the settings of the first service that is compatible with the other imported `settings`.
 /// Records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
     settings: &str,
     outcomes: &mut [PropertyOutcome],
-) -> Option<Value> {
+) -> SettingList {
     let mut groups: BTreeMap<usize, PropertyGroup> = BTreeMap::new();
     for property in properties {
         let canonical = property.canonical();
@@ -83,17 +76,22 @@ pub(super) fn import(
                 .add(field, property, placeholders);
         }
     }
-    let mut imported = None;
+    let mut imported = SettingList::new();
     for mut group in groups.into_values() {
-        let url = match imported {
-            None => read_url(&mut group, settings),
-            Some(_) => Err(RestImportError::AlreadyImported),
+        let url = if imported.is_empty() {
+            read_url(&mut group, settings)
+        } else {
+            Err(RestImportError::AlreadyImported)
         };
         let fallback_note = match url {
             Ok(url) => {
                 group.mark_mapped("uri", SETTING, SETTING, &redact_url(&url).into());
+                imported.push((SETTING, url.into()));
+                if let Some(name) = group.value("name").map(Value::from) {
+                    group.mark_mapped("name", NAME_SETTING, NAME_SETTING, &name);
+                    imported.push((NAME_SETTING, name));
+                }
                 group.apply_rules(RULES);
-                imported = Some(url.into());
                 "has no equivalent: see docs/operating/passwords.md".to_owned()
             }
             Err(error) => format!("this REST service is not imported: {error}"),

@@ -22,6 +22,8 @@ const ALL_DIRECTORIES_NOTE: &str = "authn.drop_domains applies to all directorie
      other directories needs it";
 const AFFIX_NOTE: &str =
     "write this into the filter of the directory, such as (userPrincipalName={user}@example.edu)";
+const BLOCKING_NOTE: &str =
+    "users whose names match can now log in: exclude them in the filter of the directory";
 const CASE_NOTE: &str =
     "services receive the user name as stored in the directory: check that its case is right there";
 
@@ -45,7 +47,7 @@ pub(super) fn import(
         };
         let mapping = match placeholders.resolve(&property.value) {
             Err(error) => FieldMapping::Manual(error.to_string()),
-            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
+            Ok(value) if value.is_empty() => FieldMapping::Unset,
             Ok(value) => match field {
                 "pattern" => match stripped_domains(&value) {
                     Some(domains) => {
@@ -54,10 +56,9 @@ pub(super) fn import(
                     }
                     None => FieldMapping::Manual(UNSUPPORTED_PATTERN_NOTE.to_owned()),
                 },
-                "caseconversion" if value.eq_ignore_ascii_case("none") => {
-                    FieldMapping::NotNeeded("not set")
-                }
+                "caseconversion" if value.eq_ignore_ascii_case("none") => FieldMapping::Same,
                 "caseconversion" => FieldMapping::Manual(CASE_NOTE.to_owned()),
+                "blockingpattern" => FieldMapping::Manual(BLOCKING_NOTE.to_owned()),
                 "prefix" | "suffix" => FieldMapping::Manual(AFFIX_NOTE.to_owned()),
                 _ => FieldMapping::Manual("has no equivalent: see authn.drop_domains".to_owned()),
             },

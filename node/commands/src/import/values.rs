@@ -1,5 +1,7 @@
 //! Converts the values of Apereo CAS properties to Castor settings.
 
+use std::collections::BTreeMap;
+
 use anyhow::bail;
 use castor_url::Url;
 use toml::Value;
@@ -7,7 +9,10 @@ use toml::Value;
 /// Setting names and their values.
 pub(super) type SettingList = Vec<(&'static str, Value)>;
 
-/// The settings for a value, or why Castor has no equivalent.
+/// Each imported setting with its value and the property that it came from.
+pub(super) type ImportedSettings = BTreeMap<&'static str, (Value, String)>;
+
+/// The settings for a value, which are none if it describes Castor's behavior, or why Castor has no equivalent.
 pub(super) type MappingResult = anyhow::Result<SettingList>;
 
 /// Why the value of a property cannot be used.
@@ -33,6 +38,8 @@ pub(super) enum ValueError {
     NotDuration,
     #[error("means no limit, and Castor needs one")]
     Unlimited,
+    #[error("is zero, which ends it at once in Apereo CAS; Castor needs a positive lifetime")]
+    Zero,
 }
 
 pub(super) fn string_setting(key: &'static str, value: impl Into<String>) -> SettingList {
@@ -61,8 +68,10 @@ pub(super) fn parse_duration_ms(value: &str, unit_ms: u64) -> Result<u64, ValueE
         return number.checked_mul(unit_ms).ok_or(ValueError::NotDuration);
     }
     let upper = value.to_ascii_uppercase();
-    if matches!(upper.as_str(), "INFINITE" | "NEVER") {
-        return Err(ValueError::Unlimited);
+    match upper.as_str() {
+        "INFINITE" => return Err(ValueError::Unlimited),
+        "NEVER" => return Ok(0),
+        _ => {}
     }
     if let Some(iso) = upper.strip_prefix('P') {
         return parse_iso_duration(iso).ok_or(ValueError::NotDuration);
@@ -132,7 +141,7 @@ pub(super) fn format_duration(ms: u64) -> String {
 /// Maps a lifetime that is given in seconds or as a duration.
 fn lifetime(key: &'static str, value: &str) -> MappingResult {
     match parse_duration_ms(value, 1000)? {
-        0 => bail!(ValueError::Unlimited),
+        0 => bail!(ValueError::Zero),
         ms => Ok(string_setting(key, format_duration(ms))),
     }
 }
@@ -164,6 +173,18 @@ pub(super) fn remember_me_enabled(value: &str) -> MappingResult {
         "tickets.remember_me.enabled",
         parse_bool(value)?.into(),
     )])
+}
+
+/// A negative age means that the cookie lasts until the browser closes, as it does in Castor.
+pub(super) fn cookie_max_age(value: &str) -> MappingResult {
+    match parse_duration_ms(value, 1000) {
+        Err(ValueError::Unlimited) if value.starts_with('-') => Ok(Vec::new()),
+        Ok(0) => bail!(
+            "users now get into every service without entering their password again: set \
+             ssoEnabled to false in the accessStrategy of each service definition"
+        ),
+        _ => lifetime("web.cookie.max_age", value),
+    }
 }
 
 /// Apereo CAS binds the session cookie to both address and browser, or to neither.
@@ -203,33 +224,30 @@ pub(super) fn throttle_threshold(value: &str) -> MappingResult {
     }
 }
 
-/// Maps the period, in seconds, over which failures are counted.
+/// Maps the period, in seconds, over which failures are counted. Zero or less disables
+/// throttling.
 pub(super) fn throttle_range(value: &str) -> MappingResult {
     match value.parse::<i64>() {
-        Ok(..=0) => Ok(Vec::new()),
+        Ok(..=0) => Ok(vec![("authn.throttle.enabled", false.into())]),
         Ok(seconds @ 1..=3600) => {
             // Raising the window to Castor's minimum only makes throttling stricter.
             let window = format_duration(seconds.max(60).unsigned_abs() * 1_000);
-            let mut settings = string_setting("authn.throttle.window", window.as_str());
-            if seconds < 300 {
-                settings.extend(string_setting("authn.throttle.max_delay", window));
-            }
-            Ok(settings)
+            Ok(string_setting("authn.throttle.window", window))
         }
         Ok(_) => bail!("is longer than 1h, the maximum of authn.throttle.window"),
         Err(_) => bail!("is not a number"),
     }
 }
 
-/// Maps the lockout duration to Castor's maximum delay. Castor's first lockouts are shorter.
+/// Maps the lockout duration, which in Apereo CAS is the same for the first and all later lockouts.
 pub(super) fn throttle_lockout(value: &str) -> MappingResult {
     match parse_duration_ms(value, 1000)? {
-        0 => Ok(Vec::new()),
-        ms @ 5_000..=900_000 => Ok(string_setting(
-            "authn.throttle.max_delay",
-            format_duration(ms),
-        )),
-        _ => bail!("is not between 5s and 15m; set authn.throttle.max_delay"),
+        0 => bail!("Castor always locks out for at least authn.throttle.first_delay"),
+        ms @ 1_000..=600_000 => Ok(vec![
+            ("authn.throttle.first_delay", format_duration(ms).into()),
+            ("authn.throttle.max_delay", format_duration(ms).into()),
+        ]),
+        _ => bail!("is not between 1s and 10m; set authn.throttle.first_delay and max_delay"),
     }
 }
 
@@ -245,9 +263,6 @@ pub(super) fn confirm_logout(value: &str) -> MappingResult {
 }
 
 pub(super) fn logout_url(value: &str) -> MappingResult {
-    if value.is_empty() {
-        return Ok(Vec::new());
-    }
     Ok(string_setting("logout.redirect_url", value))
 }
 
@@ -268,8 +283,7 @@ pub(super) fn saml_namespace(value: &str) -> MappingResult {
 
 pub(super) fn same_site(value: &str) -> MappingResult {
     match value.to_ascii_lowercase().as_str() {
-        "" | "none" => Ok(string_setting("web.cookie.same_site", "none")),
-        policy @ ("lax" | "strict") => Ok(string_setting("web.cookie.same_site", policy)),
+        policy @ ("none" | "lax" | "strict") => Ok(string_setting("web.cookie.same_site", policy)),
         _ => bail!("must be none, lax or strict in Castor"),
     }
 }
@@ -343,6 +357,27 @@ pub(super) fn default_released_attributes(value: &str) -> MappingResult {
             names.join(", ")
         ),
     }
+}
+
+/// The users of these handlers move to the users file, which takes over the name.
+pub(super) fn users_file_name(value: &str) -> MappingResult {
+    Ok(string_setting("authn.file.name", value))
+}
+
+pub(super) fn totp_issuer(value: &str) -> MappingResult {
+    Ok(string_setting("factors.issuer", value))
+}
+
+pub(super) fn key_host(value: &str) -> MappingResult {
+    Ok(string_setting("factors.key_host", value))
+}
+
+pub(super) fn oidc_issuer(value: &str) -> MappingResult {
+    Ok(string_setting("oidc.issuer", value))
+}
+
+pub(super) fn entity_id(value: &str) -> MappingResult {
+    Ok(string_setting("saml.entity_id", value))
 }
 
 fn millis_setting(key: &'static str, value: &str) -> MappingResult {

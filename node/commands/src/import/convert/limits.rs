@@ -2,7 +2,7 @@
 
 use toml::Value;
 
-use super::{ConfigImport, ImportStatus, format_settings};
+use super::{ConfigImport, ImportStatus, PropertyOutcome, format_settings, mapped_status};
 use crate::import::old_names::current_name;
 use crate::import::properties::{Placeholders, Property};
 use crate::import::values;
@@ -11,6 +11,16 @@ use crate::import::values;
 const DEFAULT_THROTTLE_FAILURES: i64 = 5;
 const DEFAULT_THROTTLE_WINDOW_MS: u64 = 15 * 60 * 1_000;
 
+/// The default of `cas.tgc.remember-me-max-age`.
+const DEFAULT_REMEMBER_ME_COOKIE_MS: u64 = 14 * 86_400_000;
+/// The minimum of `tickets.remember_me.max_life`.
+const MIN_REMEMBER_ME_MS: u64 = 3_600_000;
+
+const THRESHOLD_NOTE: &str = "Apereo CAS refuses a login that comes sooner than range-seconds / threshold after a failed \
+     one, whereas Castor allows this many failures at any speed before a lockout. Without \
+     username-parameter, Apereo CAS limits an IP address across all users: for that, lower \
+     authn.throttle.address_failures";
+
 #[derive(Clone, Copy)]
 struct DurationSetting {
     key: &'static str,
@@ -18,8 +28,69 @@ struct DurationSetting {
 }
 
 impl ConfigImport {
+    /// Adjusts the settings that limit each other, and notes how throttling differs.
+    pub(super) fn fit_limits(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
+        self.clamp_idle_timeout();
+        self.clamp_remember_me(properties, placeholders);
+
+        self.clamp_throttle_delay();
+        self.note_raised_throttle_window(properties, placeholders);
+        self.note_weak_throttle();
+        self.flag_throttle_threshold();
+    }
+
+    /// Limits remember-me sessions to the lifetime of their cookie, which Apereo CAS sets
+    /// separately.
+    fn clamp_remember_me(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
+        let is_cookie_age = |property: &&Property| {
+            current_name(&property.canonical()) == "cas.tgc.remembermemaxage"
+                && !property.value.is_empty()
+        };
+        let property = properties.iter().find(is_cookie_age);
+        let age_ms = property.map_or(Ok(DEFAULT_REMEMBER_ME_COOKIE_MS), |property| {
+            values::parse_duration_ms(placeholders.resolve(&property.value)?.trim(), 1000)
+        });
+        // Otherwise the rule for this property has asked for attention.
+        let Ok(age_ms @ MIN_REMEMBER_ME_MS..) = age_ms else {
+            return;
+        };
+
+        let mut mapped = Vec::new();
+        for key in ["tickets.remember_me.max_life", "tickets.remember_me.idle"] {
+            let setting = DurationSetting {
+                key,
+                default: "14d",
+            };
+            self.clamp_to(setting, age_ms, "cas.tgc.remember-me-max-age");
+            mapped.extend(
+                self.settings
+                    .get(key)
+                    .map(|(value, _)| (key, value.clone())),
+            );
+        }
+
+        let is_row = |row: &&mut PropertyOutcome| property.is_some_and(|p| p.name == row.name);
+        if let Some(row) = self.outcomes.iter_mut().find(is_row) {
+            (row.status, row.note) = mapped_status(mapped);
+        }
+    }
+
+    /// Asks for a review of the threshold, because Apereo CAS does not count failures.
+    fn flag_throttle_threshold(&mut self) {
+        for outcome in &mut self.outcomes {
+            if let ImportStatus::Mapped(settings) = &outcome.status
+                && settings
+                    .iter()
+                    .any(|(key, _)| *key == "authn.throttle.user_failures")
+            {
+                outcome.status = ImportStatus::NeedsReview(settings.clone());
+                outcome.note = format!("{}. {THRESHOLD_NOTE}", outcome.note);
+            }
+        }
+    }
+
     /// Notes when the window was raised to Castor's minimum of one minute.
-    pub(super) fn note_raised_throttle_window(
+    fn note_raised_throttle_window(
         &mut self,
         properties: &[Property],
         placeholders: &Placeholders<'_>,
@@ -45,7 +116,7 @@ impl ConfigImport {
 
     /// Limits the idle timeout to the maximum lifetime. Apereo CAS accepts a longer one, which has
     /// no effect.
-    pub(super) fn clamp_idle_timeout(&mut self) {
+    fn clamp_idle_timeout(&mut self) {
         self.clamp_duration(
             DurationSetting {
                 key: "tickets.tgt.idle",
@@ -60,21 +131,21 @@ impl ConfigImport {
 
     /// Limits the lockout to the throttling window. Apereo CAS accepts a longer one, but Castor
     /// does not.
-    pub(super) fn clamp_throttle_delay(&mut self) {
-        self.clamp_duration(
-            DurationSetting {
-                key: "authn.throttle.max_delay",
-                default: "5m",
-            },
-            DurationSetting {
-                key: "authn.throttle.window",
-                default: "15m",
-            },
-        );
+    fn clamp_throttle_delay(&mut self) {
+        let window = DurationSetting {
+            key: "authn.throttle.window",
+            default: "15m",
+        };
+        for (key, default) in [
+            ("authn.throttle.first_delay", "5s"),
+            ("authn.throttle.max_delay", "5m"),
+        ] {
+            self.clamp_duration(DurationSetting { key, default }, window);
+        }
     }
 
     /// Notes settings that allow more failed logins than Castor's defaults.
-    pub(super) fn note_weak_throttle(&mut self) {
+    fn note_weak_throttle(&mut self) {
         let defaults = format!(
             "weaker than Castor's default, {DEFAULT_THROTTLE_FAILURES} failures in {}; remove the setting \
              to use the default",
@@ -103,14 +174,19 @@ impl ConfigImport {
 
     /// Limits `setting` to the value of `limit`.
     fn clamp_duration(&mut self, setting: DurationSetting, limit: DurationSetting) {
-        let ms = |DurationSetting { key, default }| {
-            let set = self.settings.get(key).and_then(|(value, _)| value.as_str());
-            values::parse_duration_ms(set.unwrap_or(default), 1).unwrap_or(u64::MAX)
-        };
-        let (key, max) = (setting.key, ms(limit));
-        if ms(setting) > max {
-            let value = Value::String(values::format_duration(max));
-            let reason = format!("no longer than {}", limit.key);
+        self.clamp_to(setting, self.duration_ms(limit), limit.key);
+    }
+
+    fn duration_ms(&self, DurationSetting { key, default }: DurationSetting) -> u64 {
+        let set = self.settings.get(key).and_then(|(value, _)| value.as_str());
+        values::parse_duration_ms(set.unwrap_or(default), 1).unwrap_or(u64::MAX)
+    }
+
+    fn clamp_to(&mut self, setting: DurationSetting, max_ms: u64, limit_name: &str) {
+        let key = setting.key;
+        if self.duration_ms(setting) > max_ms {
+            let value = Value::String(values::format_duration(max_ms));
+            let reason = format!("no longer than {limit_name}");
             for outcome in &mut self.outcomes {
                 let ImportStatus::Mapped(settings) = &mut outcome.status else {
                     continue;

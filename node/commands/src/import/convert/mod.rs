@@ -10,18 +10,21 @@ use toml::Value;
 use super::attribute_sources;
 use super::claims;
 use super::databases;
+use super::defaults::{self, ApereoDefault};
 use super::directories;
 use super::duo;
 use super::hook;
+use super::mfa;
 use super::old_names::current_name;
 use super::order;
 use super::password_management;
 use super::properties::{self, Placeholders, Property};
 use super::rest;
+use super::rule::{same_behavior, unset};
 use super::rules::{self, ImportRule};
 use super::transformation;
 use super::upstream;
-use super::values::{self, MappingResult, SettingList, ValueError};
+use super::values::{self, ImportedSettings, MappingResult, SettingList, ValueError};
 use crate::CommandError;
 use crate::table::sanitize;
 use castor_config::{self as config, ConfigSources};
@@ -49,7 +52,9 @@ pub(super) enum ImportStatus {
     Mapped(SettingList),
     /// Converted to these settings, which the operator should review.
     NeedsReview(SettingList),
-    /// Castor needs no setting for this.
+    /// The value describes what Castor does without a setting.
+    Default,
+    /// The property has no effect, or configures internals that Castor does not have.
     NotNeeded,
     /// A later line of the file replaces it.
     Overridden,
@@ -89,8 +94,9 @@ impl PropertyOutcome {
 pub(super) struct ConfigImport {
     /// In the order of the file.
     pub(super) outcomes: Vec<PropertyOutcome>,
-    /// Each setting with its value and the property that it came from.
-    settings: BTreeMap<&'static str, (Value, String)>,
+    /// The differing defaults that the file relies on.
+    pub(super) defaults: Vec<&'static ApereoDefault>,
+    settings: ImportedSettings,
     /// Incomplete directories and IdPs, as TOML text preceded by the reason.
     incomplete: Vec<String>,
     /// Decisions about a whole group of properties. Each is reported at the group's first property.
@@ -117,13 +123,14 @@ pub(super) fn import_with_accounts(
     let (properties, overridden) = properties::deduplicate(properties);
     let placeholders = Placeholders::new(&properties);
     let rank = |property: &Property| {
-        rules::find_rule(&property.canonical()).map_or(usize::MAX, |(index, _)| index)
+        rules::find_rule(&property.canonical()).map_or(usize::MAX, |found| found.rank)
     };
     // The newer name of a property is earlier in the table and has priority.
     let mut order: Vec<&Property> = properties.iter().collect();
     order.sort_by_cached_key(|property| rank(property));
     let mut import = ConfigImport {
         outcomes: Vec::new(),
+        defaults: Vec::new(),
         settings: BTreeMap::new(),
         incomplete: Vec::new(),
         group_decisions: Vec::new(),
@@ -133,6 +140,7 @@ pub(super) fn import_with_accounts(
         let outcome = apply_rule(property, &placeholders, &mut import.settings);
         import.outcomes.push(outcome);
     }
+
     import.import_account_sources(&properties, &placeholders);
     password_management::import(
         &properties,
@@ -146,21 +154,18 @@ pub(super) fn import_with_accounts(
     }
     import.derive_public_url(&properties, &placeholders);
     import.import_providers(&properties, &placeholders, has_accounts);
-    import.clamp_idle_timeout();
-    import.clamp_throttle_delay();
-    import.note_raised_throttle_window(&properties, &placeholders);
-    import.note_weak_throttle();
-    if let Some(url) = rest::import(
+    mfa::import(
         &properties,
         &placeholders,
-        &import.to_toml(""),
+        &mut import.settings,
         &mut import.outcomes,
-    ) {
-        import
-            .settings
-            .insert(rest::SETTING, (url, "cas.authn.rest".to_owned()));
-    }
+    );
+
+    import.fit_limits(&properties, &placeholders);
+    import.defaults = defaults::import(&properties, &mut import.settings);
+    import.import_rest_service(&properties, &placeholders);
     import.report_order();
+
     import
         .outcomes
         .extend(overridden.into_iter().map(|replaced| PropertyOutcome {
@@ -179,7 +184,7 @@ pub(super) fn import_with_accounts(
 fn apply_rule(
     property: &Property,
     placeholders: &Placeholders<'_>,
-    settings: &mut BTreeMap<&'static str, (Value, String)>,
+    settings: &mut ImportedSettings,
 ) -> PropertyOutcome {
     let canonical = property.canonical();
     let value = placeholders.resolve(&property.value);
@@ -192,24 +197,17 @@ fn apply_rule(
     });
     let unsupported =
         |security: bool, note: String| (ImportStatus::NotSupported { security }, note);
-    let (status, note) = match rules::find_rule(&canonical).map(|(_, rule)| rule) {
+    let (status, note) = match rules::find_rule(&canonical).map(|found| found.rule) {
         None => unsupported(
             rules::looks_security_relevant(&canonical),
             UNKNOWN_NOTE.to_owned(),
         ),
-        Some(ImportRule::NotNeeded(reason)) => (ImportStatus::NotNeeded, (*reason).to_owned()),
-        Some(ImportRule::Unsupported(reason)) => unsupported(true, (*reason).to_owned()),
-        Some(ImportRule::Dropped(reason)) => unsupported(false, (*reason).to_owned()),
-        Some(ImportRule::NotNeededIf(accepted, reason)) => match value {
-            Ok(value) if accepted.contains(&value.as_str()) => {
-                (ImportStatus::NotNeeded, (*reason).to_owned())
-            }
-            Ok(_) | Err(_) => unsupported(true, format!("this value has no equivalent: {reason}")),
-        },
+        Some(ImportRule::Classify(rule)) => rule.classify(value.as_deref().ok()),
+        Some(ImportRule::Map(..)) if value.as_deref() == Ok("") => unset(),
         Some(ImportRule::Map(map, security)) => {
             match value
                 .map_err(anyhow::Error::from)
-                .and_then(|value| map(&value))
+                .and_then(|value| map(value.trim()))
                 .and_then(|mapped| check_settings(mapped, settings))
             {
                 Ok(mapped) => {
@@ -218,7 +216,7 @@ fn apply_rule(
                     }
                     mapped_status(mapped)
                 }
-                Err(reason) => unsupported(*security, reason.to_string()),
+                Err(reason) => unsupported(security, reason.to_string()),
             }
         }
     };
@@ -232,13 +230,13 @@ fn apply_rule(
 
 fn mapped_status(settings: SettingList) -> (ImportStatus, String) {
     if settings.is_empty() {
-        return (ImportStatus::NotNeeded, "not set".to_owned());
+        return same_behavior();
     }
     let note = format_settings(&settings);
     (ImportStatus::Mapped(settings), note)
 }
 
-fn format_settings(settings: &SettingList) -> String {
+pub(super) fn format_settings(settings: &SettingList) -> String {
     let settings = settings
         .iter()
         .map(|(key, value)| format!("{key} = {value}"));
@@ -247,10 +245,7 @@ fn format_settings(settings: &SettingList) -> String {
 
 /// Checks that the loader accepts the settings, and that no other property has set a different
 /// value.
-fn check_settings(
-    mapped: SettingList,
-    settings: &BTreeMap<&'static str, (Value, String)>,
-) -> MappingResult {
+fn check_settings(mapped: SettingList, settings: &ImportedSettings) -> MappingResult {
     for (key, value) in &mapped {
         if let Some((other, origin)) = settings.get(key)
             && other != value
@@ -493,7 +488,10 @@ impl ConfigImport {
             self.settings
                 .insert(transformation::SETTING, (imported, origin));
         }
-        if let Some(imported) = databases::import(properties, placeholders, &mut self.outcomes) {
+        let taken = self.source_names(directories::SETTING);
+        if let Some(imported) =
+            databases::import(properties, placeholders, taken, &mut self.outcomes)
+        {
             self.settings
                 .insert(databases::SETTING, (imported, "cas.authn.jdbc".to_owned()));
         }
@@ -593,25 +591,35 @@ impl ConfigImport {
         self.commands = imported.commands;
     }
 
-    fn report_order(&mut self) {
-        let names = |key: &str| -> Vec<String> {
-            let name = |table: &Value| {
-                table
-                    .get("name")
-                    .and_then(Value::as_str)
-                    .unwrap_or(key)
-                    .to_owned()
-            };
-            match self.settings.get(key) {
-                Some((Value::Array(tables), _)) => tables.iter().map(name).collect(),
-                Some(_) => vec![key.to_owned()],
-                None => Vec::new(),
-            }
+    /// Runs after the other sources, because a REST service cannot follow every directory.
+    fn import_rest_service(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
+        let others = self.to_toml("");
+        for (key, value) in rest::import(properties, placeholders, &others, &mut self.outcomes) {
+            self.settings
+                .insert(key, (value, "cas.authn.rest".to_owned()));
+        }
+    }
+
+    /// Returns the names of the sources in a setting. An unnamed source has the name of its kind.
+    fn source_names(&self, key: &str) -> Vec<String> {
+        let kind = key.split('.').nth(1).unwrap_or(key);
+        let name = |table: &Value| {
+            let name = table.get("name").and_then(Value::as_str);
+            name.unwrap_or(kind).to_owned()
         };
+
+        match self.settings.get(key) {
+            Some((Value::Array(tables), _)) => tables.iter().map(name).collect(),
+            Some(_) => vec![kind.to_owned()],
+            None => Vec::new(),
+        }
+    }
+
+    fn report_order(&mut self) {
         let handlers = [databases::SETTING, directories::SETTING, rest::SETTING]
-            .map(names)
+            .map(|key| self.source_names(key))
             .concat();
-        let repositories = names(attribute_sources::SETTING);
+        let repositories = self.source_names(attribute_sources::SETTING);
         self.group_decisions
             .extend(order::report_handlers(&handlers, &mut self.outcomes));
         order::report_repositories(&repositories, &mut self.outcomes);

@@ -24,7 +24,7 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.pm.enabled=false",
         "default anyway",
         false,
-        "no password reset",
+        "Castor does the same",
     ),
     (
         "cas.authn.policy.unique-principal.enabled=true",
@@ -36,7 +36,7 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.policy.unique-principal.enabled=false",
         "default anyway",
         false,
-        "not set",
+        "Castor does the same",
     ),
     (
         "cas.authn.policy.uniquePrincipal.maximumAllowedSessions=3",
@@ -54,7 +54,7 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.accept.users=",
         "default anyway",
         false,
-        "users file",
+        "not set",
     ),
     (
         "cas.authn.ldap[0].bind-credential=s3cret",
@@ -76,8 +76,8 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
     ),
     (
         "cas.authn.throttle.failure.threshold=3",
-        "mapped",
-        false,
+        "to check",
+        true,
         "authn.throttle.user_failures = 3",
     ),
     (
@@ -114,13 +114,13 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.throttle.failure.range-seconds=30",
         "mapped",
         false,
-        "authn.throttle.max_delay = \"1m\"; Apereo CAS has 30 s, but Castor's minimum is 1m",
+        "authn.throttle.window = \"1m\"; Apereo CAS has 30 s, but Castor's minimum is 1m",
     ),
     (
         "cas.authn.throttle.core.username-parameter=username",
         "default anyway",
         false,
-        "user and IP address",
+        "Castor does the same",
     ),
     (
         "cas.authn.throttle.bucket4j.bandwidth[0].capacity=10",
@@ -135,14 +135,8 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "Duo is not imported",
     ),
     (
-        "cas.authn.mfa.triggers.global.global-provider-id=mfa-gauth,mfa-webauthn",
-        "mapped",
-        false,
-        "factors.required_for = [\"*\"]",
-    ),
-    (
         "cas.authn.mfa.global-provider-id=mfa-yubikey",
-        "not supported",
+        "to check",
         true,
         "security keys",
     ),
@@ -216,7 +210,7 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.something-new.enabled=true",
         "not supported",
         true,
-        "users file",
+        "has no equivalent",
     ),
     (
         "cas.authn.attributeRepository.defaultAttributesToRelease=uid, cn,mail",

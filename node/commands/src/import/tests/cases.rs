@@ -6,19 +6,19 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.sso.services.allow-missing-service-parameter=true",
         "default anyway",
         false,
-        "without a service",
+        "Castor does the same",
     ),
     (
         "cas.sso.services.required-service-pattern=^https://.*",
         "not supported",
         true,
-        "definition",
+        "any service",
     ),
     (
         "cas.audit.engine.enabled=true",
         "default anyway",
         false,
-        "always recorded",
+        "Castor does the same",
     ),
     (
         "cas.audit.engine.enabled=false",
@@ -70,7 +70,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
     ),
     (
         "cas.monitor.endpoints.endpoint.health.access=PERMIT",
-        "default anyway",
+        "not supported",
         false,
         "ops.listen",
     ),
@@ -99,7 +99,12 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         true,
         "http.tls",
     ),
-    ("server.ssl.enabled=false", "default anyway", false, "plain"),
+    (
+        "server.ssl.enabled=false",
+        "default anyway",
+        false,
+        "Castor does the same",
+    ),
     (
         "cas.ticket.tgt.primary.max-time-to-live-in-seconds=PT10H",
         "mapped",
@@ -146,7 +151,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.ticket.tgt.hard-timeout.time-to-kill-in-seconds=PT8H",
         "not supported",
         true,
-        "one policy",
+        "tickets.tgt.max_life",
     ),
     (
         "cas.ticket.st.time-to-kill-in-seconds=30",
@@ -176,7 +181,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.ticket.st.number-of-uses=1",
         "default anyway",
         false,
-        "single-use",
+        "Castor does the same",
     ),
     (
         "cas.ticket.st.number-of-uses=2",
@@ -198,31 +203,31 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
     ),
     (
         "cas.ticket.registry.hazelcast.crypto.signing.key=s3cret",
-        "default anyway",
+        "not needed",
         false,
         "key ring replaces",
     ),
     (
         "cas.ticket.registry.redis.crypto.signing.key=s3cret",
-        "default anyway",
+        "not needed",
         false,
         "key ring replaces",
     ),
     (
         "cas.ticket.registry.mongo.client-uri=mongodb://u:s3cret@h/",
-        "default anyway",
+        "not needed",
         false,
         "replicated ticket registry",
     ),
     (
         "cas.tgc.crypto.encryption.key=s3cret",
-        "default anyway",
+        "not needed",
         false,
         "always encrypted",
     ),
     (
         "cas.webflow.crypto.signing.key=s3cret",
-        "default anyway",
+        "not needed",
         false,
         "always encrypted",
     ),
@@ -256,6 +261,13 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         true,
         "every browser",
     ),
+    (
+        "cas.tgc.max-age=900",
+        "mapped",
+        false,
+        "web.cookie.max_age = \"15m\"",
+    ),
+    ("cas.tgc.max-age=0", "not supported", true, "ssoEnabled"),
     ("cas.tgc.name=CASTGC", "not supported", true, "TGC"),
     (
         "cas.logout.follow-service-redirects=true",
@@ -321,13 +333,13 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.warning-cookie.name=CASPRIVACY",
         "default anyway",
         false,
-        "CASPRIVACY",
+        "Castor does the same",
     ),
     (
         "cas.warning-cookie.same-site-policy=lax",
-        "mapped",
+        "not supported",
         false,
-        "web.cookie.same_site",
+        "of the session cookie",
     ),
     (
         "cas.saml-core.issuer=sso.example.org",
@@ -351,7 +363,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.view.cas2.v3ForwardCompatible=true",
         "default anyway",
         false,
-        "returns attributes",
+        "Castor does the same",
     ),
     (
         "cas.interrupt.json.location=file:/etc/cas/interrupt.json",
@@ -379,7 +391,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
     ),
     (
         "management.endpoints.web.exposure.include=*",
-        "default anyway",
+        "not supported",
         false,
         "ops.listen",
     ),
@@ -472,7 +484,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
     ),
     (
         "tgc.signing.key=s3cret",
-        "default anyway",
+        "not needed",
         false,
         "always encrypted",
     ),

@@ -31,7 +31,7 @@ fn dn_format_applies_only_to_direct_bind() {
     assert_eq!(directories[0].bind_as, None);
     assert_eq!(
         status_label(outcome_for(&import, "dn-format")),
-        "default anyway"
+        "not needed"
     );
 
     let url = "cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n";

@@ -34,6 +34,8 @@ fn first_duo_provider_is_imported_without_secret() {
     );
     let expected = toml::toml! {
         required_for = ["*"]
+        required_providers = ["mfa-duo"]
+        remember = "0s"
         [duo]
         host = "api-1.example.com"
         client_id = "DIAAAAAAAAAAAAAAAAAA"
@@ -80,7 +82,8 @@ fn existing_duo_section_is_not_modified() {
 #[test]
 fn mfa_stays_required_when_duo_is_incomplete() {
     let (import, factors) = import_with("cas.authn.mfa.duo[0].duo-integration-key=${DUO_KEY}\n");
-    assert_eq!(factors, toml::toml! { required_for = ["*"] }.into());
+    assert_eq!(factors["required_for"], vec!["*"].into());
+    assert_eq!(factors.get("duo"), None);
     assert!(
         outcome_for(&import, "api-host")
             .note

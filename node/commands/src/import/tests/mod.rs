@@ -8,6 +8,7 @@ mod directories;
 mod duo;
 mod files;
 mod hook;
+mod meaning;
 mod password_management;
 mod statuses;
 mod syntax;

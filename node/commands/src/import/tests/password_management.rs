@@ -6,6 +6,7 @@ use super::{import, load_config, outcome_for};
 
 const ENABLED: &str = "cas.authn.pm.core.enabled=true\n\
     cas.authn.pm.reset.mail.from=help@example.edu\n\
+    cas.authn.pm.reset.security-questions-enabled=false\n\
     cas.authn.pm.reset.expiration=PT5M\n";
 const LDAP: &str = "cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n\
     cas.authn.ldap[0].base-dn=dc=example\n\
@@ -20,7 +21,8 @@ fn reset_is_imported_only_if_it_admits_no_more_users() {
         ("reset.mail.subject=Reset", true, Some("mail")),
         ("reset.mail.attribute-name=homeMail", true, Some("homeMail")),
         ("reset.mail.attribute-name=${UNSET}", true, None),
-        ("ldap[0].security-questions-attributes.q=a", true, None),
+        ("reset.security-questions-enabled=true", true, None),
+        ("reset.security-questions-enabled=", true, None),
         (
             "ldap[0].search-filter=(&(uid={user})(ou=guests))",
             true,
@@ -63,6 +65,7 @@ fn jdbc_statements_become_settings_of_the_database() {
     assert_eq!(database.new_hash, NewHashFormat::Bcrypt);
     assert_eq!(config.authn.reset.link_lifetime.0.as_secs(), 300);
 
+    let text = text.replace("cas.authn.pm.reset.security-questions-enabled=false", "");
     let import = import(&format!(
         "{text}cas.authn.pm.jdbc.sql-get-security-questions=SELECT 1\n"
     ))

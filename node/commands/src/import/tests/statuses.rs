@@ -36,9 +36,9 @@ fn each_property_has_expected_status() {
 
 #[test]
 fn no_rule_is_shadowed() {
-    for (index, (name, _)) in rules::all_rules().enumerate() {
-        let name = properties::canonical(name).replace(".*", ".some[0].thing");
-        let matched = rules::find_rule(&name).map(|(index, _)| index);
-        assert_eq!(matched, Some(index), "{name}");
+    for rule in rules::ALL_RULES.iter() {
+        let name = properties::canonical(rule.pattern).replace(".*", ".some[0].thing");
+        let matched = rules::find_rule(&name).map(|found| found.rank);
+        assert_eq!(matched, Some(rule.rank), "{name}");
     }
 }

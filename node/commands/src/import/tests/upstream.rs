@@ -102,7 +102,7 @@ fn oidc_provider_is_imported() {
     assert_eq!(status_label(outcome_for(&import, "skew")), "to check");
     assert!(outcome_for(&import, "[max_age]").needs_attention());
     for field in ["use-nonce", "disable-pkce"] {
-        assert_eq!(status_label(outcome_for(&import, field)), "default anyway");
+        assert_eq!(status_label(outcome_for(&import, field)), "not supported");
     }
 }
 

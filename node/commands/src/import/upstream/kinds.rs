@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::super::convert::{ImportStatus, PropertyOutcome};
 use super::super::directories::split_index;
-use super::super::group::{FieldRule, FieldRules, PropertyGroup};
+use super::super::group::PropertyGroup;
+use super::super::rule::{Rule, Rules};
 
 const UNSUPPORTED_SOCIAL_CLIENTS: [&str; 11] = [
     "bitbucket",
@@ -29,9 +30,9 @@ const OIDC_KINDS: [(&str, Pac4jClientKind); 5] = [
     ("generic.", Pac4jClientKind::Generic),
 ];
 
-pub(super) const UNSUPPORTED_IDP_RULES: FieldRules = &[(
+pub(super) const UNSUPPORTED_IDP_RULES: Rules = &[(
     &["withstate"],
-    FieldRule::ManualUnless(
+    Rule::ManualUnless(
         &["true"],
         "is refused: without the state parameter, a link can log a user in as the attacker. \
          Castor always sends it",

@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use toml::{Table, Value};
 
 use super::convert::{ImportStatus, PropertyOutcome};
-use super::group::{FieldRule, FieldRules, PropertyGroup};
+use super::group::PropertyGroup;
 use super::properties::{Placeholders, Property};
+use super::rule::{Rule, Rules, TRUE_VALUES};
 use super::values;
 use castor_config::upstream::{UpstreamConfigs, is_secure_url};
 use castor_config::value::SettingValue as _;
@@ -33,22 +34,28 @@ const ATTRIBUTES_NOTE: &str = "Apereo CAS accepts all attributes from an IdP, bu
      Run `castor accounts test --upstream NAME`, and add those that services need and local \
      accounts lack";
 
-const COMMON_RULES: FieldRules = &[
+const COMMON_RULES: Rules = &[
     (
         &["enabled"],
-        FieldRule::NotNeeded("a configured IdP is always enabled"),
+        Rule::ManualUnless(
+            TRUE_VALUES,
+            "users can now log in at this IdP: remove its table if it is disabled",
+        ),
     ),
     (
         &["cssclass"],
-        FieldRule::Dropped("set logo to show an image beside the title"),
+        Rule::Dropped("set logo to show an image beside the title"),
     ),
     (
         &["autoredirect"],
-        FieldRule::NotNeeded("users are not redirected to the IdP automatically"),
+        Rule::DroppedUnless(
+            &["none", "false"],
+            "set automatic to redirect users to the IdP",
+        ),
     ),
     (
         &["principalattributeid", "principalidattribute"],
-        FieldRule::NotNeeded("another property determines the user name"),
+        Rule::Internal("another property determines the user name"),
     ),
 ];
 

@@ -3,7 +3,7 @@
 use toml::{Table, Value};
 
 use super::super::convert::ImportStatus;
-use super::super::group::{FALSE_VALUES, FieldRule, FieldRules};
+use super::super::rule::{FALSE_VALUES, Rule, Rules, TRUE_VALUES};
 use super::kinds::Pac4jClientKind;
 use super::user_mapping::with_dummy_user_mapping;
 use super::{IdpDraft, SETTING, validation_error};
@@ -11,10 +11,10 @@ use super::{IdpDraft, SETTING, validation_error};
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 const ENTRA_BASE_URL: &str = "https://login.microsoftonline.com/";
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["allowunsignedidtokens"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "is refused: an unsigned token can be forged. Configure the IdP to sign with RS256 or \
              ES256",
@@ -22,30 +22,34 @@ const RULES: FieldRules = &[
     ),
     (
         &["responsetype"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             &["code"],
             "is refused: tokens that pass through the browser can be stolen. Castor uses the \
              authorization code flow: allow it at the IdP",
         ),
     ),
     (
-        &["usenonce", "disablepkce"],
-        FieldRule::NotNeeded("has no effect: Castor always uses a nonce and PKCE"),
+        &["usenonce"],
+        Rule::DroppedUnless(TRUE_VALUES, "Castor always sends a nonce"),
+    ),
+    (
+        &["disablepkce"],
+        Rule::DroppedUnless(FALSE_VALUES, "Castor always uses PKCE"),
     ),
     (
         &["responsemode"],
-        FieldRule::NotNeeded("has no effect: Castor chooses the response mode"),
+        Rule::Dropped("Castor chooses the response mode"),
     ),
     (
         &["preferredjwsalgorithm"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             &["rs256", "es256"],
             "Castor accepts ID tokens signed with RS256 or ES256: choose one of them at the IdP",
         ),
     ),
     (
         &["clientauthenticationmethod"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             &["client_secret_basic", "client_secret_post"],
             "Castor authenticates with a client secret: allow client_secret_basic or \
              client_secret_post at the IdP",
@@ -53,11 +57,13 @@ const RULES: FieldRules = &[
     ),
     (
         &["supportedclientauthenticationmethods"],
-        FieldRule::NotNeeded("Castor authenticates with a client secret"),
+        Rule::Dropped(
+            "Castor authenticates with a client secret, by client_secret_basic or client_secret_post",
+        ),
     ),
     (
         &["includeaccesstokenclaims"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "Castor reads no claims from access tokens: configure the IdP to put them into the ID \
              token or userinfo",
@@ -65,36 +71,36 @@ const RULES: FieldRules = &[
     ),
     (
         &["expiresessionwithtoken"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "a session does not end when the IdP's token expires: see tickets.tgt.max_life",
         ),
     ),
     (
         &["tokenexpirationadvance"],
-        FieldRule::NotNeeded("Castor needs the tokens only during login"),
+        Rule::Internal("Castor needs the tokens only during login"),
     ),
     (
         &["connecttimeout", "readtimeout"],
-        FieldRule::NotNeeded("Castor uses its own timeout for external IdPs"),
+        Rule::Internal("Castor uses its own timeout for external IdPs"),
     ),
     (
         &["validatelogouttoken"],
-        FieldRule::NotNeeded("has no effect: logout tokens are always checked"),
+        Rule::DroppedUnless(TRUE_VALUES, "logout tokens are always checked"),
     ),
     (
         &["logouturl"],
-        FieldRule::Dropped("Castor uses the logout URL in the discovery document"),
+        Rule::Dropped("Castor uses the logout URL in the discovery document"),
     ),
     (
         &["discoveryuri", "realm", "baseuri"],
-        FieldRule::NotNeeded("other properties name the issuer"),
+        Rule::Internal("other properties name the issuer"),
     ),
 ];
 
-const GITHUB_RULES: FieldRules = &[(
+const GITHUB_RULES: Rules = &[(
     &["scope"],
-    FieldRule::Dropped("Castor asks GitHub only for the profile and the email address"),
+    Rule::Dropped("Castor asks GitHub only for the profile and the email address"),
 )];
 
 impl IdpDraft {

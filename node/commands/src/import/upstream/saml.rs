@@ -2,7 +2,7 @@
 //! Java keystore.
 
 use super::super::convert::ImportStatus;
-use super::super::group::{FALSE_VALUES, FieldRule, FieldRules};
+use super::super::rule::{FALSE_VALUES, Rule, Rules};
 use super::super::values;
 use super::IdpDraft;
 
@@ -12,10 +12,10 @@ const DEFAULT_ENTITY_ID: &str = "https://apereo.org/cas/samlsp";
 /// How old a login at the IdP may be by default in Apereo CAS.
 const DEFAULT_AUTHN_LIFETIME_MS: u64 = 3_600_000;
 
-const RULES: FieldRules = &[
+const RULES: Rules = &[
     (
         &["allsignaturevalidationdisabled"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "is refused: anyone could forge a response and log in as any user. Castor always \
              verifies the signature: configure the IdP to sign with a key from its metadata",
@@ -23,15 +23,17 @@ const RULES: FieldRules = &[
     ),
     (
         &["wantsassertionssigned", "wantsresponsessigned"],
-        FieldRule::NotNeeded("the response or the assertion must always be signed"),
+        Rule::Dropped(
+            "Castor requires a signature on the response or on the assertion, but not on both",
+        ),
     ),
     (
         &["keystorepassword", "privatekeypassword", "keystorealias"],
-        FieldRule::NotNeeded("only needed by the commands that create the PEM file"),
+        Rule::Internal("only needed by the commands that create the PEM file"),
     ),
     (
         &["forceauth"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "Castor sends ForceAuthn only when a service requires a new login: set ssoEnabled to \
              false in the accessStrategy of those services",
@@ -39,14 +41,14 @@ const RULES: FieldRules = &[
     ),
     (
         &["passive"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             FALSE_VALUES,
             "passive login is not supported: the IdP may always show its pages",
         ),
     ),
     (
         &["authncontextclassref"],
-        FieldRule::ManualUnless(
+        Rule::ManualUnless(
             &[
                 "urn:oasis:names:tc:saml:2.0:ac:classes:passwordprotectedtransport",
                 "urn:oasis:names:tc:saml:2.0:ac:classes:password",
@@ -58,36 +60,29 @@ const RULES: FieldRules = &[
     ),
     (
         &["authncontextcomparisontype"],
-        FieldRule::NotNeeded("only the authentication contexts in `factors` apply"),
+        Rule::Dropped("only the authentication contexts in `factors` apply"),
     ),
     (
         &["serviceprovidermetadatapath", "metadata.serviceprovider"],
-        FieldRule::NotNeeded(
-            "Castor generates its SP metadata, and serves it at /sp/NAME/metadata",
-        ),
+        Rule::Internal("Castor generates its SP metadata, and serves it at /sp/NAME/metadata"),
     ),
     (
         &["messagestorefactory"],
-        FieldRule::NotNeeded(
+        Rule::Internal(
             "a response is accepted only once, and only in the browser that requested it",
         ),
     ),
     (
         &["certificate", "forcekeystoregeneration"],
-        FieldRule::NotNeeded("Castor does not generate a key: it uses saml.key_files"),
+        Rule::Internal("Castor does not generate a key: it uses saml.key_files"),
     ),
     (
         &["requestedattributes", "attributeconsumingserviceindex"],
-        FieldRule::Dropped(
-            "Castor does not request attributes: agree on them with the IdP's operator",
-        ),
+        Rule::Dropped("Castor does not request attributes: agree on them with the IdP's operator"),
     ),
     (
         &["saml2attributeconverter"],
-        FieldRule::ManualUnless(
-            &[],
-            "Castor runs no custom code: rename attributes in `attributes`",
-        ),
+        Rule::Manual("Castor runs no custom code: rename attributes in `attributes`"),
     ),
     (
         &[
@@ -106,7 +101,7 @@ const RULES: FieldRules = &[
             "supportedprotocols",
             "usenamequalifier",
         ],
-        FieldRule::Dropped(
+        Rule::Dropped(
             "the message format is not configurable: test it with `castor accounts test \
              --upstream`, and give the IdP Castor's metadata if it fails",
         ),
@@ -117,7 +112,7 @@ const RULES: FieldRules = &[
             "metadata.identityprovidermetadataaggregate",
             "nameidattribute",
         ],
-        FieldRule::NotNeeded("other properties determine this"),
+        Rule::Internal("other properties determine this"),
     ),
 ];
 
