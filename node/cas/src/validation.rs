@@ -273,7 +273,7 @@ async fn check_ticket(
     let facts = released.authentication.then(|| AuthenticationFacts {
         long_term: authorized.is_remembered(),
         new_login: content.from_new_login,
-        credentials: authorized.credentials(),
+        credentials: authorized.credentials(&context.sso.config.load().authn),
     });
     ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: released.user,

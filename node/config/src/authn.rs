@@ -165,6 +165,16 @@ impl AuthnConfig {
         databases.chain(directories).chain(rest).collect()
     }
 
+    /// Returns the name that the operator gave a handler, or else the one that sessions store.
+    pub fn configured_handler_name<'a>(&'a self, handler: &'a str) -> &'a str {
+        let name = match handler {
+            "file" => self.file.name.as_deref(),
+            REST_HANDLER => self.rest.name.as_deref(),
+            _ => None,
+        };
+        name.unwrap_or(handler)
+    }
+
     /// Parses a user name from a form, a request or a command, and strips the domains in
     /// `drop_domains`. Login, rate limits, the audit log and the commands all call this, so that
     /// they see the same name.

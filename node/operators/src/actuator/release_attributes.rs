@@ -211,6 +211,8 @@ fn render_preview(
     let released = registered.release(principal, &url.matchable());
     let outcome = match &released {
         Some(released) if access == AccessDecision::Granted => {
+            let config = actuator.sso.config.load();
+            let handler = config.authn.configured_handler_name(handler);
             let credentials = LoginCredentials::new(&principal.login, handler);
             success_outcome(released, credentials, access_request.now)
         }

@@ -192,3 +192,25 @@ async fn attribute_of_the_user_limits_the_session() {
     let session = node.tickets.user_sessions(&user).next().unwrap();
     assert_eq!(session.hard_expiry.millis_since(session.created), 300_000);
 }
+
+#[tokio::test]
+async fn service_receives_the_configured_name_of_the_users_file() {
+    const SERVICE: &str = "service=https://portal.example.edu/";
+    let options = ClusterOptions {
+        settings: vec![("authn.file.name", "LOCAL")],
+        ..ClusterOptions::default()
+    };
+    let cluster = TestCluster::start(1, options).await;
+    let router = &cluster.nodes[0].router;
+
+    let login = format!("/cas/login?{SERVICE}");
+    let ticket = Browser::new()
+        .log_in(router, &login)
+        .await
+        .ticket()
+        .unwrap();
+    let validate = format!("/cas/p3/serviceValidate?{SERVICE}&ticket={ticket}");
+    let body = Browser::new().get(router, &validate).await.body;
+
+    assert!(body.contains("<cas:authenticationMethod>LOCAL<"), "{body}");
+}

@@ -11,6 +11,7 @@ use super::hook::needs_login_hook;
 use super::mfa::{expire_factors, missing_factors, principal_for_request};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
+use castor_config::AuthnConfig;
 use castor_services::RegisteredService;
 use castor_services::access::AccessDecision;
 use castor_services::credentials::LoginCredentials;
@@ -70,8 +71,10 @@ impl Authorized<'_> {
     }
 
     /// Returns the credentials with which the user logged in.
-    pub fn credentials(&self) -> LoginCredentials {
-        LoginCredentials::new(&self.session.tgt.principal.login, &self.session.tgt.handler)
+    pub fn credentials(&self, authn: &AuthnConfig) -> LoginCredentials {
+        let tgt = &self.session.tgt;
+        let handler = authn.configured_handler_name(&tgt.handler);
+        LoginCredentials::new(&tgt.principal.login, handler)
     }
 
     pub(super) fn session(&self) -> &Session {
