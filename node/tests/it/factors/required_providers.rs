@@ -30,8 +30,9 @@ async fn enroll_key(
     node: &TestNode,
     page: &TestResponse,
     login: &str,
+    key_number: u8,
 ) -> TestResponse {
-    let answer = new_key(1).create(&webauthn_options(page));
+    let answer = new_key(key_number).create(&webauthn_options(page));
     let fields = [
         ("attempt", hidden_field(page, "<form", "attempt")),
         ("answer", &answer),
@@ -112,7 +113,9 @@ async fn enrollment_accepts_only_the_named_factor() {
     enroll_totp(node, CASUSER.0, "Phone").await;
     let reset = reset_mfa(node, AdminCaller::Socket, CASUSER.0).await;
 
-    for (user, bypass_code) in [(PROFESSOR, None), (CASUSER, reset["pass"].as_str())] {
+    for (key_number, user, bypass_code) in
+        [(1, PROFESSOR, None), (2, CASUSER, reset["pass"].as_str())]
+    {
         let mut browser = browser();
         let (mut page, login) = submit_password(&mut browser, node, LOGIN, user).await;
         if let Some(code) = bypass_code {
@@ -121,7 +124,7 @@ async fn enrollment_accepts_only_the_named_factor() {
         }
         assert!(!page.body.contains(TOTP_SECRET), "{page:?}");
 
-        let response = enroll_key(&mut browser, node, &page, &login).await;
+        let response = enroll_key(&mut browser, node, &page, &login, key_number).await;
 
         assert!(response.ticket().is_some(), "{response:?}");
     }

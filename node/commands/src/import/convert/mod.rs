@@ -256,9 +256,12 @@ fn check_settings(mapped: SettingList, settings: &ImportedSettings) -> MappingRe
     let mut to_validate: Vec<(&'static str, &Value)> =
         mapped.iter().map(|(key, value)| (*key, value)).collect();
     // Set both, because either one alone would be validated against the default of the other.
-    let pair = ["tickets.tgt.max_life", "tickets.tgt.idle"];
+    let pairs = [
+        ["tickets.tgt.max_life", "tickets.tgt.idle"],
+        ["authn.throttle.window", "authn.throttle.max_delay"],
+    ];
     if let [(key, value)] = *to_validate.as_slice()
-        && pair.contains(&key)
+        && let Some(pair) = pairs.into_iter().find(|pair| pair.contains(&key))
     {
         to_validate = pair.map(|key| (key, value)).to_vec();
     }
