@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::access::{AccessDecision, AccessRequest};
 use crate::definition::{DefinitionReport, RegisteredService, ServiceProtocol};
+use crate::factor_policy::{MfaReason, MfaRequirement};
 use crate::registry::RegistrySnapshot;
 use crate::testing::{definition_text, request_at, stored_user};
 use crate::{json, yaml};
@@ -223,7 +224,7 @@ fn list_grants(service: &RegisteredService) -> BTreeSet<String> {
 
         let mfa = service
             .factors
-            .evaluate(&user, crate::factor_policy::MfaReason::NoRule);
+            .evaluate(&user, MfaRequirement::none(MfaReason::NoRule));
         let permissions = [
             ("logs in", true),
             ("skips MFA", mfa.factors.is_empty()),
