@@ -360,19 +360,8 @@ pub(super) fn read_spool(file: &Path) -> Vec<String> {
 }
 
 fn write_spool(file: &Path, lines: &[Arc<str>]) -> io::Result<()> {
-    use std::io::Write as _;
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let temporary = file.with_extension("new");
-    let mut options = std::fs::OpenOptions::new();
-    let options = options.create(true).write(true).truncate(true).mode(0o600);
-    let mut out = io::BufWriter::new(options.open(&temporary)?);
-    for line in lines {
-        writeln!(out, "{line}")?;
-    }
-    out.into_inner()
-        .map_err(|error| error.into_error())?
-        .sync_all()?;
-    std::fs::rename(temporary, file)
+    let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
+    castor_util::files::replace(file, text.as_bytes(), castor_util::files::PRIVATE)
 }
 
 fn remove_spool(file: &Path) -> io::Result<()> {

@@ -14,7 +14,6 @@ use super::directory::DemoDirectory;
 use super::factor::FACTOR_USER;
 use super::state::{
     ADMIN, AppPorts, DemoState, HELP_DESK, NodeState, USERNAME, create_private_dir, write_private,
-    write_with_mode,
 };
 use super::web_ca::CertificateFiles;
 use castor_authn::password;
@@ -25,6 +24,7 @@ use castor_commands::setup::templates::{
 use castor_config::{self as config, ConfigSources, source::SettingOrigin};
 use castor_services::file::list_definitions;
 use castor_util::clock::Rng;
+use castor_util::files;
 
 /// The longest Unix socket path that every system accepts.
 const MAX_SOCKET_PATH: usize = 100;
@@ -200,7 +200,7 @@ pub(super) fn write_users(
 
 /// Writes the metadata of the sample SP.
 pub(super) fn write_metadata(dir: &Path, text: &str) -> anyhow::Result<()> {
-    write_with_mode(&dir.join(METADATA_FILE), text.as_bytes(), 0o644)
+    files::write(&dir.join(METADATA_FILE), text.as_bytes(), files::PUBLIC)
 }
 
 /// Fills `DIR/services` with the built-in definitions and copies of those in `--services`. A demo
@@ -247,7 +247,7 @@ pub(super) fn write_services(dir: &Path, args: &DemoArgs, ports: AppPorts) -> an
                 Some((key, value)) => template.replace(*key, value),
                 None => template.to_owned(),
             };
-            write_with_mode(&target, text.as_bytes(), 0o644)?;
+            files::write(&target, text.as_bytes(), files::PUBLIC)?;
         }
     }
     let supplied = supplied_definitions(args, &folder)?;
@@ -257,7 +257,7 @@ pub(super) fn write_services(dir: &Path, args: &DemoArgs, ports: AppPorts) -> an
     for (from, to) in supplied {
         create_private_dir(to.parent().unwrap_or(&folder))?;
         let bytes = std::fs::read(&from).with_context(|| from.display().to_string())?;
-        write_with_mode(&to, &bytes, 0o644)?;
+        files::write(&to, &bytes, files::PUBLIC)?;
     }
     Ok(())
 }
@@ -273,7 +273,7 @@ fn upgrade_legacy_files(folder: &Path) -> anyhow::Result<()> {
             for (old, new) in LEGACY_VALUES {
                 text = text.replacen(old, new, 1);
             }
-            write_with_mode(&current, text.as_bytes(), 0o644)?;
+            files::write(&current, text.as_bytes(), files::PUBLIC)?;
         }
         std::fs::remove_file(&legacy)?;
     }

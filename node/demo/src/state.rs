@@ -5,12 +5,11 @@
 //! else, and a non-empty folder without it is refused. The number of nodes is the only argument
 //! that is remembered.
 
-use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use castor_util::files;
 use serde::{Deserialize, Serialize};
 
 pub(super) use castor_commands::setup::create_private_dir;
@@ -297,31 +296,7 @@ impl DemoState {
 
 /// Atomically writes a file that only its owner can read.
 pub(super) fn write_private(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    write_with_mode(path, bytes, 0o600)
-}
-
-/// Writes a file atomically, by renaming a temporary file.
-pub(super) fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{}.new", std::process::id()));
-    let temporary = PathBuf::from(temporary);
-    let written = (|| {
-        // A temporary file from a killed run may have another mode.
-        let _ = std::fs::remove_file(&temporary);
-        let mut options = std::fs::File::options();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)
-    })();
-    if written.is_err() {
-        let _ = std::fs::remove_file(&temporary);
-    }
-    written.with_context(|| format!("cannot write {}", path.display()))
+    files::write(path, bytes, files::PRIVATE)
 }
 
 fn require_empty_folder(dir: &Path) -> anyhow::Result<()> {

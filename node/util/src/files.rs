@@ -1,7 +1,7 @@
-//! Bounded reads, and atomic writes with explicit permissions.
+//! Bounded reads, and atomic, durable writes with explicit permissions.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write as _};
+use std::io::{self, ErrorKind, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub fn read_up_to(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
 /// Reads a file. An oversized one is rejected before it is read.
 ///
 /// # Errors
-/// Fails on any I/O error, or with [`io::ErrorKind::FileTooLarge`] if the file exceeds the limit.
+/// Fails on any I/O error, or with [`ErrorKind::FileTooLarge`] if the file exceeds the limit.
 pub fn read_whole(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     if file.metadata()?.len() > max_bytes {
@@ -53,7 +53,7 @@ fn too_large(max_bytes: u64) -> io::Error {
         0 => format!("larger than {max_bytes} bytes"),
         mebibytes => format!("larger than {mebibytes} MiB"),
     };
-    io::Error::new(io::ErrorKind::FileTooLarge, message)
+    io::Error::new(ErrorKind::FileTooLarge, message)
 }
 
 /// Fails if one of `paths` exists, unless `force` is set.
@@ -66,7 +66,16 @@ pub fn ensure_absent(paths: &[&Path], force: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes a file atomically, by renaming a temporary file in the same folder.
+/// Replaces a file atomically and durably. After a power failure, the file has either its old or
+/// its new contents, and it has the new ones if this function has returned.
+///
+/// # Errors
+/// Fails on any I/O error.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    replace_with_group(path, bytes, mode, None)
+}
+
+/// Like [`replace`], but the error names the file.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     write_for_group(path, bytes, mode, None)
 }
@@ -79,34 +88,77 @@ pub fn write_for_group(
     mode: u32,
     group: Option<u32>,
 ) -> anyhow::Result<()> {
-    let display = path.display();
+    replace_with_group(path, bytes, mode, group)
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Renames a file within its folder, and syncs the folder. The caller must have synced the file.
+///
+/// # Errors
+/// Fails on any I/O error.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)?;
+
+    let folder = to.parent().filter(|folder| *folder != Path::new(""));
+    let synced = File::open(folder.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all());
+    match synced {
+        // A write-only folder cannot be opened, and some network file systems cannot sync a folder.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported
+            ) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    }
+}
+
+fn replace_with_group(path: &Path, bytes: &[u8], mode: u32, group: Option<u32>) -> io::Result<()> {
     let Some(name) = path.file_name() else {
-        bail!("{display} is not the name of a file");
+        let message = "this is not the name of a file";
+        return Err(io::Error::new(ErrorKind::InvalidInput, message));
     };
     let mut temp_name = std::ffi::OsString::from(".");
     temp_name.push(name);
     temp_name.push(format!(".{}", std::process::id()));
     let temp_path = path.with_file_name(temp_name);
+
     // A crash may have left this file, because in a container every run has the same pid.
     let _ = std::fs::remove_file(&temp_path);
+    let written = create(&temp_path, bytes, mode, group).and_then(|()| rename(&temp_path, path));
+    if written.is_err() {
+        let _ = std::fs::remove_file(&temp_path);
+    }
+    written
+}
+
+fn create(path: &Path, bytes: &[u8], mode: u32, group: Option<u32>) -> io::Result<()> {
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(mode)
-        .open(&temp_path)
-        .with_context(|| format!("cannot write {display}"))?;
-    let group_result = group.map_or(Ok(()), |_| {
+        .open(path)?;
+    if group.is_some() {
         std::os::unix::fs::fchown(&file, None, group)?;
-        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))
-    });
-    let written = group_result
-        .and_then(|()| file.write_all(bytes))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| std::fs::rename(&temp_path, path));
-    if written.is_err() {
-        let _ = std::fs::remove_file(&temp_path);
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))?;
     }
-    written.with_context(|| format!("cannot write {display}"))
+
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// Returns the name of the local user with this uid. Only `/etc/passwd` is read, because a
+/// directory lookup could block.
+pub fn find_user_name(uid: u32) -> Option<String> {
+    let passwd = std::fs::read_to_string("/etc/passwd").ok()?;
+
+    passwd.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let name = fields.next()?;
+        (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
+    })
 }
 
 #[cfg(test)]
@@ -122,6 +174,6 @@ mod tests {
         let error = read_whole(file.path(), 1 << 20).unwrap_err();
         assert_eq!(error.to_string(), "larger than 1 MiB");
         let error = read_stream(io::repeat(0), 10).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(error.kind(), ErrorKind::FileTooLarge);
     }
 }

@@ -10,6 +10,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::seal::{KeyEntry, KeyId, KeyLineage, KeyRing};
 use castor_proto::time::WallMs;
 use castor_replication::driver::GossipBoard;
+use castor_util::files;
 use zeroize::Zeroizing;
 
 use super::file::{self, ForeignStateError};
@@ -70,9 +71,10 @@ impl StoredClusterKeys {
         let has_own_secrets = wrapping.iter().any(is_own);
         let is_adopted = if self.has_foreign_file {
             has_own_secrets
-                && std::fs::rename(
+                && files::rename(
                     &self.path,
-                    self.path
+                    &self
+                        .path
                         .with_extension(format!("before-{}", self.ring.current().id())),
                 )
                 .is_ok()

@@ -34,6 +34,7 @@ use castor_config::Config;
 use castor_config::types::SnapshotMode;
 use castor_ops::lifecycle;
 use castor_util::clock::{Rng, timer_now};
+use castor_util::files;
 use file::{SnapshotHeader, SnapshotReader};
 
 /// The gossip prefix of the shutdown request. Its value lists the incarnations to stop.
@@ -245,7 +246,7 @@ impl SessionSnapshots {
         )
         .await
         .context("not every node has written its file")?;
-        std::fs::rename(temp_path, &self.path).with_context(|| self.path.display().to_string())?;
+        files::rename(temp_path, &self.path).with_context(|| self.path.display().to_string())?;
         // A peer that misses this loses only its own snapshot. A majority is enough.
         let _ = self
             .barrier(
@@ -267,7 +268,7 @@ impl SessionSnapshots {
             Ok(None) => {}
             Err(error) => {
                 let unused_path = self.path.with_extension("unused");
-                let _ = std::fs::rename(&self.path, &unused_path);
+                let _ = files::rename(&self.path, &unused_path);
                 tracing::warn!(
                     error = format!("{error:#}"),
                     file = %unused_path.display(),
@@ -329,9 +330,8 @@ impl SessionSnapshots {
             offset.abs_diff(clock_offset_ms) <= MAX_CLOCK_SHIFT_MS,
             "the clocks of the hosts were changed in the meantime"
         );
-        std::fs::rename(&self.path, consumed_path)
+        files::rename(&self.path, consumed_path)
             .with_context(|| self.path.display().to_string())?;
-        std::fs::File::open(consumed_path.parent().unwrap_or(consumed_path))?.sync_all()?;
         tokio::select! {
             biased;
             result = self.barrier(&members, majority, SnapshotStep::Consumed, &stop_id, self.restore_timeout) => {

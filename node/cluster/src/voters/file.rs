@@ -89,9 +89,7 @@ impl VoterFile {
             &self.path,
             &[self.header.as_bytes(), &codec::encode(&self.record)].concat(),
             files::PRIVATE,
-        )?;
-        // The rename must survive a power failure, too.
-        Ok(std::fs::File::open(folder)?.sync_all()?)
+        )
     }
 }
 

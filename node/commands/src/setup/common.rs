@@ -378,7 +378,7 @@ fn sync_directory(
     if folder.exists() {
         std::fs::rename(folder, &old).with_context(|| format!("cannot move {display}"))?;
     }
-    std::fs::rename(&new, folder).with_context(|| format!("cannot create {display}"))?;
+    files::rename(&new, folder).with_context(|| format!("cannot create {display}"))?;
     Ok((!existing.is_empty())
         .then(|| format!("copied {name}/ from {node}; the previous files are in {name}.old/")))
 }
