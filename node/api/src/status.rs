@@ -75,6 +75,9 @@ pub struct NodeStatus {
     pub head: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapInfo>,
+    /// Present while the node is not ready because it lacks the cluster's documents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_documents: Option<MissingDocuments>,
     /// Absent for releases that have no journal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<JournalInfo>,
@@ -92,6 +95,32 @@ pub struct NodeStatus {
     /// What differs between the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub differences: Option<Vec<String>>,
+}
+
+/// Why a node waits for the cluster's stored settings, definitions, keys and second factors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingDocuments {
+    pub reason: MissingDocumentsReason,
+    pub detail: String,
+    pub remedy: String,
+}
+
+/// The state of the store of a node that lacks the cluster's documents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MissingDocumentsReason {
+    /// The node is new, and other nodes may have documents.
+    NeverHad,
+    /// The node is empty, and `cluster.expect_documents` is set.
+    Expected,
+    Missing,
+    Damaged,
+    /// The store lacks, or may lack, changes that the node has committed.
+    Outdated,
+    Unreadable,
+    /// A reason of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The requests that a node has shed since it started.
@@ -119,6 +148,10 @@ impl NodeStatus {
 
     /// Returns why the node does not become ready, and the remedy.
     pub fn explain_block(&self) -> Option<(String, String)> {
+        if let Some(missing) = &self.missing_documents {
+            return Some((missing.detail.clone(), missing.remedy.clone()));
+        }
+
         let bootstrap = self.bootstrap.as_ref()?;
         let blocked = bootstrap.blocked.as_deref()?;
         if matches!(blocked, "journal" | "unreached_nodes")
@@ -257,7 +290,8 @@ pub struct BootstrapInfo {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
-    /// `refused`, `no_majority`, `memory`, `unreached_nodes` or `journal`. Only the last two time out.
+    /// `refused`, `no_majority`, `memory`, `documents`, `unreached_nodes` or `journal`. Only the last two time
+    /// out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }

@@ -213,6 +213,9 @@ actions! {
     SamlNamesImported = "SAML2_NAME_IDS_IMPORTED",
     /// An operator made this node ready without its peers.
     NodeStartedAlone = "NODE_STARTED_ALONE",
+    /// An operator made this node serve without all of the cluster's stored settings, definitions, keys and second factors. `what`
+    /// says why it lacked them.
+    DocumentLossAccepted = "DOCUMENT_LOSS_ACCEPTED",
     /// An operator made the starting nodes discard their session journals.
     JournalsDiscarded = "JOURNALS_DISCARDED",
     /// An operator replaced the voter list after the loss of its majority. `what` has the new voters.

@@ -91,9 +91,11 @@ impl TestCluster {
         let handle = cluster.handle().clone();
         let queries = PeerQueries::new(handle.clone(), Some(Arc::clone(cluster.network())));
         let state = &config.node.state_folder;
-        let stored = documents::LocalDocuments::open(state, self.name, now).unwrap();
+        let stored = documents::LocalDocuments::open(state, self.name, now, false).unwrap();
+        let live = LiveConfig::new(config);
         let deps = documents::DocumentsDeps {
             stored,
+            config: live.clone(),
             handle: handle.clone(),
             queries: queries.clone(),
             rng: Rng::system(),
@@ -104,7 +106,7 @@ impl TestCluster {
         queries.start();
         let deps = keys::KeyManagerDeps {
             handle,
-            live: LiveConfig::new(config),
+            live,
             rng: Rng::system(),
             documents: Some(documents.clone()),
         };
@@ -147,10 +149,9 @@ impl TestClusterNode {
     pub async fn wait_until_ready(&self) {
         let handle = self.cluster.handle();
         wait_until("the node is ready", || {
-            handle.readiness() == Readiness::Ready
+            handle.readiness() == Readiness::Ready && self.documents.is_caught_up()
         })
         .await;
-        self.documents.wait_until_caught_up().await;
     }
 
     /// Returns whether gossip shows a peer that replicates documents.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::client::{AdminClient, NodeArgs, parse_response};
+use super::table::sanitize;
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::journal::JournalState;
 use castor_api::lifecycle::{MAX_QUORUM_OVERRIDE, NodeStateResponse, QuorumOverrideStatus};
@@ -15,17 +16,28 @@ use castor_config::value::SettingValue as _;
 
 /// Lets a waiting node become ready without its peers, for disaster recovery.
 ///
-/// A node waits if a peer has rejected it, or if it has not reached the nodes of cluster.expect.
-/// Run this on one node only, and only if the others are lost: it starts a new cluster without
-/// their sessions. Other nodes then sync from this one.
+/// A node waits if a peer has rejected it, if it has not reached the nodes of cluster.expect, or if
+/// it has an empty disk and has not reached all other nodes. Run this on one node only, and only if
+/// the others are lost: it starts a new cluster without their sessions. Other nodes then sync from
+/// this one.
+///
+/// A node with an empty disk then also lacks the stored settings, services, signing keys and second
+/// factors, so a password alone may pass where MFA was required. If you have a backup, run castor
+/// backup restore instead.
 ///
 /// It also ends the wait of a restore for a journal or for the correct time, on all starting nodes.
 /// Sessions may then be lost: they are restored only if no missing journal can have a later logout.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  castor status\n  castor start-alone\n\n\
+#[command(
+    after_help = "Examples:\n  castor status\n  castor start-alone\n  castor start-alone --accept-data-loss\n\n\
     Exit codes: 0 the node has started, 1 it could not be queried, 2 usage error, 3 it is still \
-    not ready.")]
+    not ready."
+)]
 pub(super) struct StartAloneArgs {
+    /// Also starts a node whose own store is missing, damaged, outdated or unreadable. It serves
+    /// with the documents that it can still read.
+    #[arg(long)]
+    accept_data_loss: bool,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -36,7 +48,13 @@ pub(super) struct StartAloneArgs {
 pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
     let client = AdminClient::new(&args.node)?;
     let before = client.status()?;
-    let response = client.post("/admin/v1/start-alone", String::new())?;
+    let path = format!(
+        "/admin/v1/start-alone?accept_data_loss={}",
+        args.accept_data_loss
+    );
+    let response = client.post(&path, String::new())?;
+
+    let lacked_documents = before.missing_documents.is_some();
     let has_journal = before
         .journal
         .is_some_and(|journal| journal.state != JournalState::Off);
@@ -57,6 +75,18 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
             print_stderr(&restore.detail);
         }
     }
+
+    if let Some(missing) = client.status()?.missing_documents {
+        print_stderr(&sanitize(&format!(
+            "still waiting: {}. {}",
+            missing.detail, missing.remedy
+        )));
+    } else if lacked_documents {
+        print_stderr(
+            "stored settings, services, signing keys and second factors may be missing: check the MFA rules before users log in",
+        );
+    }
+
     let NodeStateResponse { state } = parse_response(&response)?;
     if args.json {
         print_json(&response)?

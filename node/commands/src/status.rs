@@ -62,8 +62,9 @@ fn format_start(status: &NodeStatus) -> String {
         .bootstrap
         .as_ref()
         .filter(|bootstrap| !bootstrap.done);
-    if let Some((reason, remedy)) = bootstrap.and(status.explain_block()) {
-        return format!("waiting: {reason}. {remedy}\n");
+    let is_starting = bootstrap.is_some() || status.missing_documents.is_some();
+    if let Some((reason, remedy)) = status.explain_block().filter(|_| is_starting) {
+        return sanitize(&format!("waiting: {reason}. {remedy}")) + "\n";
     }
     let restore = status
         .restore()

@@ -21,7 +21,8 @@ section! {
         advertise: Option<HostPort> = "", Restart;
         /// Nodes to contact in order to join the cluster. All nodes can use the same list, even if
         /// it includes their own address, or a single DNS name that resolves to all nodes. With an
-        /// empty list, the node forms a single-node cluster until another node contacts it.
+        /// empty list, the node forms a single-node cluster until another node contacts it. If its disk is
+        /// new, it first waits for any other nodes in `factors.voters`.
         seeds: Vec<HostPort> = "", Restart;
         /// PEM file with the certificate of the cluster CA. It may contain several CA certificates.
         /// The node also reads `join-ca.pem` and `join-keyring` from the same directory if they
@@ -39,13 +40,17 @@ section! {
         /// only `castor keys rotate` rotates it.
         rotate_keys_after: Option<ConfigDuration> = "" in "1m"..="3650d", Shared;
         /// How long a starting node waits for unreachable seeds. It then serves without them,
-        /// unless a peer has rejected it or `cluster.expect` is set.
+        /// unless a peer has rejected it, `cluster.expect` is set, or it lacks the cluster's documents.
         bootstrap_wait: ConfigDuration = "5s" in "0s"..="10m", Restart;
         /// Expected number of nodes, for orchestrators such as Kubernetes. If set, an empty node
         /// becomes ready only after its initial sync from a ready node, or after it has reached this
         /// number and all nodes that it knows of. After a minute, a majority of this number is enough.
         /// `castor start-alone` ends the wait.
         expect: Option<usize> = "" in "1"..="30", Reload;
+        /// Whether the cluster has had stored settings, definitions, keys or second factors. If set, nodes with empty
+        /// disks never start a new cluster, but wait for a peer that has these documents or for `castor backup restore`.
+        /// Set it for a disaster recovery. It may stay set afterwards.
+        expect_documents: bool = "false", Restart;
         /// How long a stopping node may take to finish open requests and replicate its last
         /// changes.
         drain_timeout: ConfigDuration = "15s" in "1s"..="10m", Restart;

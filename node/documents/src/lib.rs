@@ -6,6 +6,7 @@
 //!   result.
 //! - [`Disk`] is the storage interface, implemented by [`SqliteDisk`].
 //! - A [`DocumentStore`] writes versions to disk before it makes them visible in memory.
+//! - A [`StoreGap`] says why a store is not known to have the cluster's documents.
 //!
 //! This crate has no network, clock or random source. Replication is in `castor-cluster`.
 
@@ -16,7 +17,7 @@ mod store;
 mod version;
 mod versions;
 
-pub use disk::{Disk, DiskContents, DiskError};
+pub use disk::{Disk, DiskContents, DiskError, StoreGap};
 pub use sqlite::{FORMAT_VERSION, SqliteDisk};
 pub use stamp::VersionStamp;
 pub use store::{DocumentStore, SharedVersions, WriteResult};

@@ -1,9 +1,10 @@
 //! Keeps the versions in memory consistent with those on disk.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::disk::{Disk, DiskContents, DiskError};
+use crate::disk::{Disk, DiskError, StoreGap};
 use crate::version::{DocumentId, DocumentVersion};
 use crate::versions::{HistoryLimit, JoinOutcome, VersionSet};
 
@@ -36,6 +37,10 @@ pub struct DocumentStore {
     limits: HistoryLimit,
     /// If set, the store is read-only until the next start.
     write_error: Option<DiskError>,
+    /// If set, the versions are only in memory until [`Self::complete`].
+    gap: Option<StoreGap>,
+    /// Where a faulty store was moved.
+    quarantined: Option<PathBuf>,
 }
 
 impl std::fmt::Debug for DocumentStore {
@@ -58,23 +63,21 @@ impl DocumentStore {
     ///
     /// # Errors
     /// See [`DiskError`].
-    pub fn open(
-        mut disk: Box<dyn Disk>,
-        limits: HistoryLimit,
-    ) -> Result<(Self, DiskContents), DiskError> {
-        let mut loaded = disk.load()?;
+    pub fn open(mut disk: Box<dyn Disk>, limits: HistoryLimit) -> Result<Self, DiskError> {
+        let loaded = disk.load()?;
         let mut versions = VersionSet::new(limits);
-        for version in std::mem::take(&mut loaded.versions) {
+        for version in loaded.versions {
             versions.join(version);
         }
-        let write_error = loaded.read_only.clone();
-        let store = Self {
+
+        Ok(Self {
             versions: SharedVersions(Arc::new(RwLock::new(versions))),
             disk,
             limits,
-            write_error,
-        };
-        Ok((store, loaded))
+            write_error: loaded.read_only,
+            gap: loaded.gap,
+            quarantined: None,
+        })
     }
 
     /// Returns the stored versions.
@@ -87,14 +90,70 @@ impl DocumentStore {
         self.write_error.as_ref()
     }
 
-    /// Stores versions atomically and durably.
+    /// Returns why the store may lack versions, if it may.
+    pub fn gap(&self) -> Option<&StoreGap> {
+        self.gap.as_ref()
+    }
+
+    /// Returns where a faulty store was moved since the start, if one was.
+    pub fn quarantined(&self) -> Option<&PathBuf> {
+        self.quarantined.as_ref()
+    }
+
+    /// Declares the versions in memory complete, and writes them to a new store on disk.
+    ///
+    /// # Errors
+    /// See [`DiskError`]. The gap then remains.
+    pub fn complete(&mut self) -> Result<(), DiskError> {
+        if self.gap.is_none() {
+            return Ok(());
+        }
+        if let Some(error) = &self.write_error {
+            return Err(error.clone());
+        }
+
+        self.rebuild()?;
+        self.gap = None;
+        Ok(())
+    }
+
+    /// Declares the versions in memory complete, although `error` keeps them from the disk. The
+    /// store is read-only until the next start, which finds the gap again.
+    pub fn complete_in_memory(&mut self, error: DiskError) {
+        self.gap = None;
+        self.write_error = Some(error);
+    }
+
+    /// Closes the store at a clean stop.
+    ///
+    /// # Errors
+    /// See [`Disk::close`].
+    pub fn close(&mut self) -> Result<(), DiskError> {
+        // After a failed write, the files are better left for the next start to examine.
+        if self.write_error.is_some() {
+            return Ok(());
+        }
+
+        // A failed write would otherwise reopen the disk.
+        self.write_error = Some(DiskError::Closed);
+        self.disk.close()
+    }
+
+    /// Stores versions atomically and durably. While the store has a gap, they are only collected
+    /// in memory, so that a partial copy never looks like a complete one.
     ///
     /// # Errors
     /// See [`DiskError`]. Nothing changes on error.
     pub fn write(&mut self, versions: Vec<DocumentVersion>) -> Result<WriteResult, DiskError> {
+        if self.gap.is_some() {
+            let (written, _) = self.plan(versions);
+            self.versions.join(&written.new);
+            return Ok(written);
+        }
         if let Some(error) = &self.write_error {
             return Err(error.clone());
         }
+
         let (written, removed) = self.plan(versions);
         if written.new.is_empty() {
             return Ok(written);
@@ -156,39 +215,45 @@ impl DocumentStore {
     /// failed flush, so writes resume only if the disk still has everything in memory. A corrupt
     /// store is quarantined and rebuilt from memory.
     fn recover(&mut self, error: &DiskError) {
-        let mut reloaded = VersionSet::new(self.limits);
-        let loaded = self.disk.load();
-        let was_quarantined = loaded
-            .as_ref()
-            .is_ok_and(|loaded| loaded.quarantined.is_some());
-        if let Ok(DiskContents {
-            quarantined: Some(aside),
-            ..
-        }) = &loaded
-        {
-            tracing::error!(aside = %aside.display(), "the store of definitions, settings and keys was corrupt and is being rebuilt from memory");
-        }
-        let is_writable = loaded
-            .as_ref()
-            .is_ok_and(|loaded| loaded.read_only.is_none());
-        for version in loaded.map(|loaded| loaded.versions).unwrap_or_default() {
-            reloaded.join(version);
-        }
-        let versions = self.versions.read();
-        let is_missing =
-            |version: &&DocumentVersion| !reloaded.history(version.id()).contains(version);
-        let missing: Vec<DocumentVersion> = versions.iter().filter(is_missing).cloned().collect();
-        drop(versions);
-        let is_complete = is_writable
-            && (missing.is_empty() || was_quarantined && self.disk.commit(&missing, &[]).is_ok());
-        if is_complete {
-            for version in missing {
-                reloaded.join(version);
+        let loaded = self.disk.load().ok();
+        let is_recovered = match loaded.filter(|loaded| loaded.read_only.is_none()) {
+            Some(loaded) if matches!(loaded.gap, Some(StoreGap::Damaged(_))) => {
+                tracing::error!(
+                    "the store of definitions, settings and keys was corrupt and is being rebuilt from memory"
+                );
+                self.rebuild().is_ok()
             }
-            self.versions.replace(reloaded);
-        } else {
+            Some(loaded) if loaded.gap.is_none() => self.adopt_if_complete(loaded.versions),
+            _ => false,
+        };
+
+        if !is_recovered {
             self.write_error = Some(error.clone());
         }
+    }
+
+    /// Replaces the versions in memory with `on_disk`, unless that lacks one of them.
+    fn adopt_if_complete(&mut self, on_disk: Vec<DocumentVersion>) -> bool {
+        let mut reloaded = VersionSet::new(self.limits);
+        for version in on_disk {
+            reloaded.join(version);
+        }
+
+        let is_on_disk =
+            |version: &DocumentVersion| reloaded.history(version.id()).contains(version);
+        let is_complete = self.versions.read().iter().all(is_on_disk);
+        if is_complete {
+            self.versions.replace(reloaded);
+        }
+        is_complete
+    }
+
+    fn rebuild(&mut self) -> Result<(), DiskError> {
+        let versions: Vec<DocumentVersion> = self.versions.read().iter().cloned().collect();
+        if let Some(path) = self.disk.rebuild(&versions)? {
+            self.quarantined = Some(path);
+        }
+        Ok(())
     }
 }
 
@@ -199,6 +264,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::disk::DiskContents;
     use crate::versions::tests::version;
 
     /// An in-memory disk with injectable faults.
@@ -247,6 +313,15 @@ mod tests {
                 }
             }
         }
+
+        fn rebuild(&mut self, versions: &[DocumentVersion]) -> Result<Option<PathBuf>, DiskError> {
+            self.0.lock().unwrap().0 = versions.to_vec();
+            Ok(None)
+        }
+
+        fn close(&mut self) -> Result<(), DiskError> {
+            Ok(())
+        }
     }
 
     fn any_fault() -> impl Strategy<Value = Option<Fault>> {
@@ -264,7 +339,7 @@ mod tests {
             writes in prop::collection::vec((0_u8..3, 0_u64..20, any_fault()), 0..40)
         ) {
             let disk = FaultyDisk::default();
-            let open = || DocumentStore::open(Box::new(disk.clone()), |_| 100).unwrap().0;
+            let open = || DocumentStore::open(Box::new(disk.clone()), |_| 100).unwrap();
             let (mut store, mut acknowledged) = (open(), Vec::new());
             for (key, ms, fault) in writes {
                 disk.0.lock().unwrap().1 = fault.into_iter().collect();
@@ -287,7 +362,7 @@ mod tests {
     #[test]
     fn store_becomes_read_only_after_data_loss() {
         let disk = FaultyDisk::default();
-        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
+        let mut store = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
         store.write(vec![version(1, 1, 1, Some("a"))]).unwrap();
         disk.0.lock().unwrap().1 = vec![Fault::DataLoss];
         store.write(vec![version(1, 2, 1, Some("b"))]).unwrap_err();
@@ -308,7 +383,7 @@ mod tests {
             let (stored, writes) = &*self.0.lock().unwrap();
             Ok(DiskContents {
                 versions: stored.clone(),
-                quarantined: (*writes == 2).then(|| "aside".into()),
+                gap: (*writes == 2).then(|| StoreGap::Damaged("documents".into())),
                 ..DiskContents::default()
             })
         }
@@ -327,12 +402,21 @@ mod tests {
             stored.extend(add.iter().cloned());
             Ok(())
         }
+
+        fn rebuild(&mut self, versions: &[DocumentVersion]) -> Result<Option<PathBuf>, DiskError> {
+            self.commit(versions, &[])?;
+            Ok(Some("aside".into()))
+        }
+
+        fn close(&mut self) -> Result<(), DiskError> {
+            Ok(())
+        }
     }
 
     #[test]
     fn corrupt_store_is_rebuilt_from_memory() {
         let disk = CorruptingDisk::default();
-        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
+        let mut store = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
         let first = version(1, 1, 1, Some("a"));
         store.write(vec![first.clone()]).unwrap();
         store.write(vec![version(2, 1, 1, Some("b"))]).unwrap_err();
@@ -344,7 +428,7 @@ mod tests {
     #[test]
     fn history_is_pruned_to_limit() {
         let disk = FaultyDisk::default();
-        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 2).unwrap();
+        let mut store = DocumentStore::open(Box::new(disk.clone()), |_| 2).unwrap();
         let versions: Vec<DocumentVersion> =
             (1..=5).map(|ms| version(1, ms, 1, Some("a"))).collect();
         store.write(versions[..1].to_vec()).unwrap();

@@ -417,7 +417,7 @@ mod tests {
     fn round_trips_and_never_returns_partial_text() {
         let folder = tempfile::tempdir().unwrap();
         let disk = SqliteDisk::new(folder.path(), "test", WallMs::ZERO);
-        let (mut store, _) = DocumentStore::open(Box::new(disk), |_| 2).unwrap();
+        let mut store = DocumentStore::open(Box::new(disk), |_| 2).unwrap();
         let replace = |store: &DocumentStore, cached: &CachedMetadata, contents| {
             cached.replacement_changes(contents, &store.versions().read())
         };

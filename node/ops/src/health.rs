@@ -14,9 +14,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use castor_api::journal::JournalState;
-use castor_api::status::{NodeStatus, OverloadInfo};
+use castor_api::status::{MissingDocuments, NodeStatus, OverloadInfo};
 use castor_replication::driver::{Readiness, ReplicationHandle};
 use http::{HeaderValue, StatusCode, header};
+use tokio::sync::watch;
 
 use super::degraded::DegradedState;
 use super::drain::DrainController;
@@ -34,6 +35,7 @@ pub struct Health {
     drain: DrainController,
     degraded: Option<DegradedState>,
     shedding: Option<SheddingMetrics>,
+    missing_documents: watch::Receiver<Option<MissingDocuments>>,
     /// When a load balancer last checked whether to prefer this node, in ticket time.
     primary_checked_at: Arc<AtomicU64>,
 }
@@ -49,6 +51,7 @@ impl Health {
             replication,
             degraded: None,
             shedding: None,
+            missing_documents: watch::channel(None).1,
             primary_checked_at: Arc::default(),
         }
     }
@@ -71,6 +74,16 @@ impl Health {
     #[must_use]
     pub fn with_shedding(mut self, shedding: SheddingMetrics) -> Self {
         self.shedding = Some(shedding);
+        self
+    }
+
+    /// Includes in the status why the node waits for its documents.
+    #[must_use]
+    pub fn with_missing_documents(
+        mut self,
+        missing: watch::Receiver<Option<MissingDocuments>>,
+    ) -> Self {
+        self.missing_documents = missing;
         self
     }
 
@@ -108,7 +121,11 @@ impl Health {
 
     /// Returns the status of this node and its peers, as served at `/status`.
     pub async fn status(&self) -> NodeStatus {
-        let status = replica::status(&self.replication, self.readiness()).await;
+        let mut status = replica::status(&self.replication, self.readiness()).await;
+        if let Some(missing) = self.missing_documents.borrow().clone() {
+            replica::add_missing_documents(&mut status, missing);
+        }
+
         if let Some(journal) = &status.journal {
             self.record_journal_state(journal.state);
         }

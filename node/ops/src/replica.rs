@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use castor_api::status::{
-    BootstrapInfo, MemberStatus, NodeStatus, StreamPosition, UnreachableSeedInfo,
+    BootstrapInfo, MemberStatus, MissingDocuments, NodeStatus, StreamPosition, UnreachableSeedInfo,
 };
 use castor_proto::ticket::TicketKind;
 use castor_proto::time::TicketTime;
@@ -36,6 +36,22 @@ pub async fn status(handle: &ReplicationHandle, readiness: Readiness) -> NodeSta
             problem: Some(error.to_string()),
             ..NodeStatus::default()
         },
+    }
+}
+
+/// Adds to `status` that the node waits for its documents.
+pub(crate) fn add_missing_documents(status: &mut NodeStatus, missing: MissingDocuments) {
+    status.missing_documents = Some(missing);
+    if let Some(bootstrap) = &mut status.bootstrap {
+        bootstrap.blocked = Some("documents".to_owned());
+    }
+
+    // The engine knows only that a peer has the sessions. A peer with the documents would have
+    // supplied them, so the linked ones are waiting too.
+    for member in &mut status.members {
+        if member.link == Some(true) && member.state == readiness_label(Readiness::Ready) {
+            readiness_label(Readiness::Bootstrapping).clone_into(&mut member.state);
+        }
     }
 }
 

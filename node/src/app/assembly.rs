@@ -95,6 +95,10 @@ impl Assembly {
                 components.rng.clone(),
             ))
         });
+        let document_checks = components.documents.clone().map(|documents| {
+            let degraded = components.metrics.degraded.clone();
+            tokio::spawn(documents::report_problems(documents, degraded))
+        });
         let tickets = components.tickets.clone();
         let now = move || clock::timestamp(tickets.wall_now());
         let upstreams = tokio::spawn(
@@ -114,6 +118,7 @@ impl Assembly {
             .chain(tasks)
             .chain(account_checks)
             .chain(generations)
+            .chain(document_checks)
             .chain(peak_recording)
             .chain(voter_tasks)
             .chain([capacity_updates, activity_recording])

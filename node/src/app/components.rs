@@ -126,12 +126,20 @@ impl NodeComponents {
             rng,
             ..
         } = base;
+        let live = LiveConfig::from_loaded(inputs.loaded.clone());
         let started = stored.map(|stored| {
-            documents::start(stored, &handle, fetcher.as_ref(), inputs, &rng, &metrics)
+            documents::start(
+                stored,
+                &handle,
+                fetcher.as_ref(),
+                inputs,
+                &live,
+                &rng,
+                &metrics,
+            )
         });
         let (queries, documents) = started.transpose()?.unzip();
         let (users, services) = (&inputs.users, &inputs.services);
-        let live = LiveConfig::from_loaded(inputs.loaded.clone());
         if let Some(documents) = &documents {
             documents::register_validators(documents, &live, services, &inputs.web);
         }

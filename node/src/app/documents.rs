@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use castor_documents::{DiskError, DocumentId, DocumentVersion, VersionSet};
+use castor_documents::{DocumentId, DocumentVersion, SqliteDisk, VersionSet};
 use castor_replication::driver::{NetworkHandle, ReplicationHandle};
 
 use super::AppError;
@@ -17,8 +18,9 @@ use castor_cluster::documents::{
     ServiceEdit, ServiceTransition, ServiceTransitions, list_revocations,
 };
 use castor_cluster::peer_query::PeerQueries;
-use castor_config::LiveConfig;
 use castor_config::cluster_settings::{ClusterSetting, ClusterSettingError, ClusterSettingMap};
+use castor_config::{Config, LiveConfig};
+use castor_ops::degraded::DegradedState;
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
 use castor_preflight::NodeInputs;
@@ -33,29 +35,72 @@ use castor_util::BoxError;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
 
+const PROBLEM_CHECK_PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns whether an absent document store is a loss and not the sign of a new node. Call this
+/// before anything is written to the state folder.
+pub fn are_expected(config: &Config) -> bool {
+    let folder = &config.node.state_folder;
+
+    // Only a node that has a document store writes `voters`, and it writes `keys` once it has
+    // started. They are the evidence if the record of commits is gone too, or was never kept.
+    let has_started_before = ["keys", "voters"]
+        .iter()
+        .all(|name| folder.join(name).exists());
+    config.cluster.expect_documents || (has_started_before && !SqliteDisk::records_commits(folder))
+}
+
 /// Opens this node's document store. A read-only store is still served.
 ///
 /// # Errors
 /// Fails if the file belongs to another program, another cluster or a later release.
 pub fn open(
-    inputs: &NodeInputs,
+    config: &Config,
+    are_expected: bool,
     clock: &Clock,
     metrics: &Metrics,
 ) -> Result<LocalDocuments, AppError> {
-    let config = &inputs.loaded.config;
     let folder = &config.node.state_folder;
-    let stored = LocalDocuments::open(folder, &config.cluster.name, clock.wall_ms());
-    let stored = stored.map_err(|error| match error {
-        DiskError::Foreign { .. } | DiskError::NewerFormat { .. } => {
-            AppError::Configuration(vec![format!("node.state_folder: {error}")])
-        }
-        error => AppError::failed(format!("node.state_folder: {error}")),
-    })?;
-    if let Some(message) = stored.problems() {
-        tracing::error!("documents: {message}");
-        metrics.degraded.set("documents", Some(message));
-    }
+    let stored = LocalDocuments::open(folder, &config.cluster.name, clock.wall_ms(), are_expected);
+    let stored = stored
+        .map_err(|error| AppError::Configuration(vec![format!("node.state_folder: {error}")]))?;
+
+    metrics
+        .degraded
+        .set("documents", join_lines(&stored.problems()));
     Ok(stored)
+}
+
+/// Keeps the node degraded while its store has a fault or a secret cannot be decrypted. Runs until
+/// it is aborted.
+pub(super) async fn report_problems(documents: Documents, degraded: DegradedState) {
+    documents.wait_until_caught_up().await;
+    let mut changes = documents.subscribe();
+    let mut reported = Vec::new();
+
+    loop {
+        let store = documents.clone();
+        if let Ok(problems) = tokio::task::spawn_blocking(move || store.problems()).await {
+            for problem in problems
+                .iter()
+                .filter(|problem| !reported.contains(*problem))
+            {
+                tracing::error!("documents: {problem}");
+            }
+            degraded.set("documents", join_lines(&problems));
+            reported = problems;
+        }
+
+        // Each MFA login is a change, so a busy node would otherwise check all the time.
+        tokio::time::sleep(PROBLEM_CHECK_PAUSE).await;
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn join_lines(lines: &[String]) -> Option<String> {
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// Passes the stored definitions to the service folder. They take effect at its next reload.
@@ -124,6 +169,7 @@ pub(super) fn start(
     handle: &ReplicationHandle,
     network: Option<&Arc<NetworkHandle>>,
     inputs: &NodeInputs,
+    live: &LiveConfig,
     rng: &Rng,
     metrics: &Metrics,
 ) -> Result<(PeerQueries, Documents), AppError> {
@@ -132,6 +178,7 @@ pub(super) fn start(
     let services = Arc::clone(&inputs.services);
     let deps = DocumentsDeps {
         stored,
+        config: live.clone(),
         handle: handle.clone(),
         queries: queries.clone(),
         rng: rng.clone(),

@@ -32,7 +32,7 @@ use castor_replication::engine::RestoreStatus;
 use tokio::task::JoinHandle;
 
 use castor_audit::Audit;
-use castor_cluster::documents::LocalDocuments;
+use castor_cluster::documents::{Documents, LocalDocuments};
 use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::snapshot::SessionSnapshots;
 use castor_config::{HttpConfig, ListenAddress, LiveConfig};
@@ -120,6 +120,7 @@ pub struct App {
     reloader: Arc<Reloader>,
     reload_triggers: ReloadTriggers,
     snapshots: SessionSnapshots,
+    documents: Option<Documents>,
     queries: Option<PeerQueries>,
     recorder: Option<PeakRecorder>,
     tasks: Vec<JoinHandle<()>>,
@@ -207,6 +208,7 @@ impl App {
             admin: run_internal("admin", admin, routers.admin),
             help_desk: help_desk.map(|socket| run_internal("help_desk", socket, routers.help_desk)),
             snapshots: components.snapshots,
+            documents: components.documents,
             queries: components.queries,
             recorder: components.recorder,
             config: components.config,
@@ -229,7 +231,7 @@ impl App {
     pub async fn run(mut self, mut signals: Signals) -> Result<(), AppError> {
         lifecycle::notify_ready();
         let watchdog = tokio::spawn(lifecycle::feed_watchdog());
-        let reporter = tokio::spawn(report_bootstrap_progress(self.handle.clone()));
+        let reporter = tokio::spawn(report_startup(self.handle.clone()));
         let mut progress = self.handle.progress();
         let failed = async {
             // The channel closes when the event loop ends, and the node cannot work without the event loop.
@@ -333,6 +335,9 @@ impl App {
         self.snapshots.save().await;
         journal::sync(&self.config.load(), &self.handle).await;
         self.replica.stop(SHUTDOWN_GRACE).await;
+        if let Some(documents) = &self.documents {
+            documents.close().await;
+        }
         self.audit.flush(Duration::from_secs(2));
         tracing::info!("stopped");
     }
@@ -360,8 +365,15 @@ async fn open_and_join(
 ) -> Result<(RunningReplica, LocalDocuments, VoterFile), AppError> {
     let node = &inputs.loaded.config.node;
     let first_start = node.is_fresh_demo_node();
+    let are_documents_expected = documents::are_expected(&inputs.loaded.config);
+
     let voter_file = VoterFile::open(&node.state_folder, &inputs.node)?;
-    let stored = documents::open(inputs, clock, metrics)?;
+    let stored = documents::open(
+        &inputs.loaded.config,
+        are_documents_expected,
+        clock,
+        metrics,
+    )?;
     inputs
         .keys
         .check_documents(&stored)
@@ -449,22 +461,25 @@ fn record_certificate_expiry(inputs: &NodeInputs, metrics: &Metrics) {
     reloads::record_cluster_expiry(metrics, &inputs.identity);
 }
 
+/// Tells the service manager what the node waits for, until it serves.
+async fn report_startup(handle: ReplicationHandle) {
+    report_bootstrap_progress(&handle).await;
+
+    while !handle.ready_within(Duration::from_secs(2)).await && handle.is_readiness_blocked() {
+        lifecycle::notify_status("waiting for the cluster's documents: see castor status");
+    }
+    lifecycle::notify_status("ready");
+}
+
 /// Reports the bootstrap progress to the service manager until it is complete.
-async fn report_bootstrap_progress(handle: ReplicationHandle) {
+async fn report_bootstrap_progress(handle: &ReplicationHandle) {
     let mut progress = handle.progress();
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
-        let bootstrapped = async {
-            let reached = progress.wait_for(|progress| progress.bootstrapped);
-            reached.await.is_ok()
-        };
+        let bootstrapped =
+            async { drop(progress.wait_for(|progress| progress.bootstrapped).await) };
         tokio::select! {
-            done = bootstrapped => {
-                if done {
-                    lifecycle::notify_status("ready");
-                }
-                return;
-            }
+            () = bootstrapped => return,
             _ = ticks.tick() => {
                 if let Ok(status) = handle.status().await {
                     let bootstrap = status.bootstrap;

@@ -144,10 +144,15 @@ fn protocol_routes(sso: &Arc<Sso>, components: &NodeComponents) -> Router {
 }
 
 fn build_health(components: &NodeComponents) -> Health {
-    Health::new(components.handle.clone())
+    let health = Health::new(components.handle.clone())
         .with_degraded(components.metrics.degraded.clone())
         .with_shedding(components.metrics.shedding.clone())
-        .with_drain_delay(components.config.clone())
+        .with_drain_delay(components.config.clone());
+
+    match &components.documents {
+        Some(documents) => health.with_missing_documents(documents.watch_missing()),
+        None => health,
+    }
 }
 
 /// Registers CAS, SAML and OIDC with the login flow, and enables consent storage.

@@ -134,7 +134,7 @@ pub(crate) fn assemble_node(
         voter_file: None,
         handle,
         network,
-        stored: with_documents.then(|| documents::open(preflight, &clock, &metrics).unwrap()),
+        stored: with_documents.then(|| documents::open(config, false, &clock, &metrics).unwrap()),
         audit: open_audit(preflight, &config.http.listen, &clock, &metrics).unwrap(),
         metrics,
         clock,

@@ -441,7 +441,10 @@ fn installations_sharing_a_token_stay_separate() {
 fn updated_token_delivers_new_files_and_seeds() {
     let dir = ClusterDir::new();
     let token = new_token(&dir, &["--seed", "127.0.0.1:1"]);
-    let first = start_first_node(&dir, &token);
+    expect_success(join(&dir, "cas1", &token, &[]));
+    let first = dir.existing_node("cas1").set("cluster.seeds=[]").start();
+    first.wait_ready();
+
     dir.write("common/users.toml", "# empty\n");
     let token = expect_success(castor_with_input(
         &[
@@ -507,17 +510,16 @@ fn nodes_stopped_together_hand_over_to_first_restarted_node() {
             .existing_node(name)
             .set("cluster.handover_timeout=2m")
             .set(&format!("factors.voters={voters}"));
-        let node = match seed {
+        match seed {
             Some(seed) => builder.set(&format!("cluster.seeds={}", seed.cluster)),
             None => builder,
         }
-        .start();
-        node.wait_ready();
-        node
+        .start()
     };
     let first = start("cas1", "cas1,cas2,cas3", None);
     let mut others = ["cas2", "cas3"].map(|name| start(name, "cas1,cas2,cas3", Some(&first)));
     for node in others.iter().chain([&first]) {
+        node.wait_ready();
         node.wait_until("the node has the voter list", || {
             run(node, "voters list").code == 0
         });
@@ -527,6 +529,7 @@ fn nodes_stopped_together_hand_over_to_first_restarted_node() {
     others.iter().for_each(|node| node.signal("TERM"));
     stop(first);
     let first = start("cas1", "cas1", Some(&others[1]));
+    first.wait_ready();
 
     assert!(others.iter_mut().all(|node| node.exit_code() == 0));
     wait_healthy(&first, 0);

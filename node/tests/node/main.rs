@@ -20,6 +20,7 @@ mod imports;
 mod invalid_files;
 mod join;
 mod journal;
+mod missing_documents;
 mod restrictions;
 mod support;
 mod truncated_files;

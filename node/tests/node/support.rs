@@ -182,6 +182,12 @@ impl NodeBuilder {
 
     /// Starts and waits until the listeners are bound.
     pub(crate) fn start(self) -> NodeProcess {
+        self.try_start()
+            .unwrap_or_else(|log| panic!("the node has exited:\n{log}"))
+    }
+
+    /// Like `start`, but returns the log if the node refuses to start.
+    pub(crate) fn try_start(self) -> Result<NodeProcess, String> {
         let castor = env!("CARGO_BIN_EXE_castor");
         let mut command = Command::new(castor);
         if self.unprivileged && rustix::process::geteuid().is_root() {
@@ -207,13 +213,27 @@ impl NodeBuilder {
             ops: String::new(),
             cluster: String::new(),
         };
-        node.wait_until("listening", || node.log().contains("\"listening\""));
+
+        let started = monotonic();
+        while !node.log().contains("\"listening\"")
+            && node.child.get_mut().try_wait().unwrap().is_none()
+        {
+            assert!(
+                started.elapsed() < TIMEOUT,
+                "not listening:\n{}",
+                node.log()
+            );
+            std::thread::park_timeout(POLL_INTERVAL);
+        }
+
         let log = node.log();
-        let line = log.lines().find(|line| line.contains("\"listening\""));
-        let line: serde_json::Value = serde_json::from_str(line.unwrap()).unwrap();
+        let Some(line) = log.lines().find(|line| line.contains("\"listening\"")) else {
+            return Err(log);
+        };
+        let line: serde_json::Value = serde_json::from_str(line).unwrap();
         let address = |key: &str| line[key].as_str().unwrap().to_owned();
         (node.http, node.ops, node.cluster) = (address("http"), address("ops"), address("cluster"));
-        node
+        Ok(node)
     }
 }
 

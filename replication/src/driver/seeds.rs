@@ -216,8 +216,11 @@ fn seed_status(
             others if others.is_empty() && may_be_alone => return None,
             others => find_problem(&registry, &others)?,
         };
-        let seed = seed.text.clone();
-        Some(UnreachableSeed { seed, problem })
+        Some(UnreachableSeed {
+            seed: seed.text.clone(),
+            resolves_to_self: problem != SeedProblem::Unresolved && others(seed).is_empty(),
+            problem,
+        })
     });
     let unreachable: Vec<UnreachableSeed> = unreachable.collect();
     let ipv4_count = all.iter().filter(|addr| addr.is_ipv4()).count();

@@ -7,6 +7,8 @@ pub struct UnreachableSeed {
     pub seed: String,
     /// Why it is unreachable.
     pub problem: SeedProblem,
+    /// Whether it is a name whose addresses are all this node's own.
+    pub resolves_to_self: bool,
 }
 
 /// Why a seed has not answered.

@@ -1,6 +1,7 @@
 ---
 # Every node must say that it and all others are ready. One alone would say so even if the network between them is divided.
 # A node that has just started may not vote on one-time codes yet. If most were such nodes, nobody could use a code.
+# After the loss of all nodes, none is ready until the operator has restored the backup.
 - name: Ask each node whether all are ready
   ansible.builtin.shell: test ! -e /etc/castor/castor.toml || castor status --json
   environment:
@@ -21,6 +22,7 @@
   register: castor_status
   until: >-
     (castor_status.rc == 0 and castor_status.stdout == '') or
+    castor_seen.missing_documents.reason | default('') == 'expected' or
     (castor_seen.state | default('') == 'ready' and
     castor_seen.members | selectattr('state', 'equalto', 'ready') | selectattr('link') | list | length == castor_seen.members | length and
     castor_seen.members | length >= castor_nodes | length - 1 and

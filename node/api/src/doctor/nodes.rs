@@ -448,6 +448,11 @@ pub(super) fn check_documents(diagnostics: &ClusterDiagnostics) -> CheckOutcome 
 
 /// Checks that the provider is ready to serve the registered OIDC clients.
 pub(super) fn check_oidc_provider(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
+    // The advice to create a signing key would replace the one that the services trust.
+    if diagnostics.status.state == "bootstrapping" {
+        return CheckOutcome::Untested("the node has not loaded the signing keys yet".to_owned());
+    }
+
     let provider = &diagnostics.oidc_provider;
     let clients = match diagnostics.oidc_clients {
         0 => return CheckOutcome::Untested("no service uses it".to_owned()),

@@ -98,7 +98,10 @@ impl Documents {
         let versions = self.new_versions(changes?, self.0.handle.node().as_str())?;
         let written = self.write(versions).await?;
         self.0.vault.load(written.new.iter(), ring);
-        self.replicate(&written.new).await;
+        // Peers copy the keys of an incomplete store together with the rest.
+        if self.is_complete() {
+            self.replicate(&written.new).await;
+        }
         Ok(())
     }
 

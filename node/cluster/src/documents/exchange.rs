@@ -30,16 +30,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of sync rounds for which a differing digest is assumed to be a change in transit.
 const GRACE_ROUNDS: u32 = 4;
-/// How long a starting node waits for all peers. After that, one peer or its own disk is enough.
+/// How long a node that lacks the documents holds a peer's change before it reports it as not stored.
+const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long a starting node with a complete store waits for the changes of all linked peers.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The result of the initial sync with one peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PeerSync {
-    Complete,
-    /// The peer runs a release without documents, or is no longer linked.
-    Unsupported,
-}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -80,6 +74,8 @@ pub(super) enum DocumentReply {
         list_in_force: Option<String>,
         digest: u128,
     },
+    /// The node lacks the cluster's documents, so it must not count toward a quorum.
+    Incomplete,
 }
 
 /// Splits a list into batches that fit in a message.
@@ -98,7 +94,7 @@ pub(super) fn batches<T>(mut items: &[T], size: impl Fn(&T) -> usize) -> Vec<&[T
     batches
 }
 
-fn read_digest(notes: &GossipNotes) -> Option<u128> {
+pub(super) fn read_digest(notes: &GossipNotes) -> Option<u128> {
     let (_, digest) = notes_in_namespace(notes, TOPIC).find(|(name, _)| *name == "digest")?;
     u128::from_str_radix(digest, 16).ok()
 }
@@ -133,6 +129,15 @@ impl Documents {
                 DocumentReply::Validated(result.map_err(|error| error.to_string()))
             }
             DocumentQuery::Store(texts) => {
+                // The sender has the documents, so a node that waits for them is about to get them.
+                if timeout(COMPLETION_TIMEOUT, self.wait_until_complete())
+                    .await
+                    .is_err()
+                {
+                    let why = "it lacks the cluster's documents".to_owned();
+                    return DocumentReply::Stored(Some(why));
+                }
+
                 let why = match self.store_received(&texts).await {
                     Ok(disk_error) => disk_error.map(|error| error.to_string()),
                     Err(error) => Some(error.to_string()),
@@ -286,42 +291,47 @@ impl Documents {
         }
     }
 
-    /// Copies the peers' documents before this node serves requests.
+    /// Completes the store, and copies the changes of all linked peers, before this node serves
+    /// requests.
     async fn catch_up(&self) {
         let announced = self.collect_digests_until_bootstrapped().await;
-        let has_local = !self.0.versions.read().is_empty();
-        let (started, mut synced) = (timer_now(), BTreeMap::new());
+        self.obtain_documents().await;
+
+        let started = timer_now();
+        let mut synced = BTreeSet::new();
         for round in 0.. {
             // Query every linked peer, because gossip may not yet show which ones have documents.
             let status = self.0.handle.status().await;
             let peers = status.map(|status| status.peers).unwrap_or_default();
             let linked = peers.into_iter().filter(|peer| peer.link);
             let linked: Vec<NodeName> = linked.map(|peer| peer.node).collect();
-            synced.retain(|node, _| linked.contains(node));
-            let remaining = linked.into_iter().filter(|node| !synced.contains_key(node));
+            synced.retain(|node| linked.contains(node));
+
+            let remaining = linked.into_iter().filter(|node| !synced.contains(node));
             let mut tasks = JoinSet::new();
             for node in remaining {
                 let (this, digest) = (self.clone(), announced.get(&node).copied());
                 tasks.spawn(async move {
-                    let result = tokio::select! {
-                        result = this.initial_sync_from(&node, round) => result,
-                        () = this.wait_for_digest(&node, digest) => Some(PeerSync::Complete),
+                    let is_done = tokio::select! {
+                        is_done = this.initial_sync_from(&node, round) => is_done,
+                        () = this.wait_for_digest(&node, digest) => true,
                     };
-                    (result, node)
+                    (is_done, node)
                 });
             }
+
             let mut failed = Vec::new();
-            for (result, node) in tasks.join_all().await {
-                match result {
-                    Some(result) => _ = synced.insert(node, result),
-                    None => failed.push(node.to_string()),
+            for (is_done, node) in tasks.join_all().await {
+                if is_done {
+                    synced.insert(node);
+                } else {
+                    failed.push(node.to_string());
                 }
             }
-            let has_documents =
-                has_local || synced.values().any(|result| *result == PeerSync::Complete);
-            if failed.is_empty() || (has_documents && started.elapsed() > INITIAL_SYNC_TIMEOUT) {
+            if failed.is_empty() || started.elapsed() > INITIAL_SYNC_TIMEOUT {
                 return;
             }
+
             if round % GRACE_ROUNDS == GRACE_ROUNDS - 1 {
                 let nodes = failed.join(", ");
                 tracing::warn!(
@@ -373,13 +383,11 @@ impl Documents {
         }
     }
 
-    /// Copies all documents of a peer. Returns `None` if this must be retried.
-    ///
-    /// *Security*: a user whose MFA record is missing would appear to have no second factor.
-    async fn initial_sync_from(&self, node: &NodeName, round: u32) -> Option<PeerSync> {
+    /// Copies the documents of a peer, if it has any. Returns false if this must be retried.
+    async fn initial_sync_from(&self, node: &NodeName, round: u32) -> bool {
         let fetched = timeout(FETCH_TIMEOUT, self.sync_from(node)).await;
         let error = match fetched {
-            Ok(Ok(_)) => return Some(PeerSync::Complete),
+            Ok(Ok(_)) => return true,
             Ok(Err(error)) => error,
             Err(_) => anyhow::anyhow!("it takes longer than {} s", FETCH_TIMEOUT.as_secs()),
         };
@@ -392,7 +400,7 @@ impl Documents {
             _ => false,
         };
         tracing::info!(%node, is_older, "cannot fetch definitions, settings and keys from a peer: {error:#}");
-        is_older.then_some(PeerSync::Unsupported)
+        is_older
     }
 
     /// Pulls the versions that this node lacks. Returns the disk error if some could not be

@@ -5,14 +5,16 @@
 //! Once acknowledged, it is on the disk of this node and of a live peer, if there is one. Deleted
 //! documents never reappear.
 //!
-//! Versioning and storage are in `castor-documents`. [`mod@exchange`] synchronizes nodes,
-//! [`mod@quorum`] adds majority reads and writes, [`mod@restore`] applies backups, and
-//! [`mod@secrets`] seals secret documents. [`saml_key`] and [`name_ids`] define document formats
-//! that several crates use.
+//! Versioning and storage are in `castor-documents`. [`mod@completeness`] obtains the documents for
+//! a node that lacks them, [`mod@exchange`] synchronizes nodes, [`mod@quorum`] adds majority reads
+//! and writes, [`mod@restore`] applies backups, and [`mod@secrets`] seals secret documents.
+//! [`saml_key`] and [`name_ids`] define document formats that several crates use.
 
 mod applied;
+mod completeness;
 mod data_keys;
 mod exchange;
+mod local;
 pub mod name_ids;
 pub mod oidc_key;
 mod quorum;
@@ -23,18 +25,15 @@ mod secrets;
 mod signing_keys;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use castor_documents::{
-    DiskContents, DiskError, DocumentId, DocumentStore, DocumentVersion, InvalidVersionError,
-    SharedVersions, SqliteDisk, VersionStamp, WriteResult,
+    DiskError, DocumentId, DocumentStore, DocumentVersion, InvalidVersionError, SharedVersions,
+    VersionStamp, WriteResult,
 };
 use castor_proto::error::SealedValueError;
 use castor_proto::ids::NodeName;
-use castor_proto::time::WallMs;
-
 use castor_replication::driver::{PeerQueryError, Readiness, ReplicationHandle};
 use prometheus::{IntGauge, Registry};
 use serde::{Deserialize, Serialize};
@@ -43,14 +42,19 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::peer_query::PeerQueries;
 use castor_api::documents::DocumentVersionInfo;
+use castor_api::status::MissingDocuments;
+use castor_config::LiveConfig;
 use castor_util::BoxError;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
+use completeness::{Completeness, STATE_TOPIC};
 use exchange::{DocumentQuery, DocumentReply, TOPIC, batches};
 use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, DataKeyVault};
 
 pub use applied::StillLoadingError;
+pub use completeness::AcceptedLoss;
+pub use local::LocalDocuments;
 pub(crate) use quorum::VOTERS_TOPIC;
 pub use restore::{DocumentDescriber, DocumentRestore, latest_versions};
 pub use revocation::{
@@ -203,67 +207,12 @@ fn pronoun(nodes: &[NodeName]) -> &'static str {
 pub type ChangeValidator =
     Arc<dyn Fn(&[DocumentChange]) -> Result<Vec<String>, BoxError> + Send + Sync>;
 
-/// The documents on this node's disk, before replication starts.
-pub struct LocalDocuments {
-    store: DocumentStore,
-    loaded: DiskContents,
-}
-
-impl std::fmt::Debug for LocalDocuments {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.store.fmt(f)
-    }
-}
-
-impl LocalDocuments {
-    /// Opens the store and loads all documents.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be read, or belongs to another program, cluster or release.
-    pub fn open(folder: &Path, cluster: &str, now_ms: WallMs) -> Result<Self, DiskError> {
-        let disk = SqliteDisk::new(folder, cluster, now_ms);
-        let (store, loaded) = DocumentStore::open(Box::new(disk), versions_kept)?;
-        Ok(Self { store, loaded })
-    }
-
-    /// Returns the documents.
-    pub fn versions(&self) -> &SharedVersions {
-        self.store.versions()
-    }
-
-    /// Describes the storage problems that need an operator's attention, one per line.
-    pub fn problems(&self) -> Option<String> {
-        let DiskContents {
-            unreadable,
-            quarantined,
-            read_only,
-            ..
-        } = &self.loaded;
-        let mut lines = Vec::new();
-        if let Some(moved_to) = quarantined {
-            let moved_to = moved_to.display();
-            lines.push(format!(
-                // Log reference: documents/damaged | A disk fault | The node recovers the data from its peers. A single node needs a
-                // [restore from backup](../operating/keys.md). Check the disk, and delete the old file later
-                "the store was damaged and is now {moved_to}: this node copies definitions, settings and keys from \
-                 its peers; if there are none, run castor backup restore"
-            ));
-        }
-        if *unreadable > 0 {
-            lines.push(format!(
-                "{unreadable} versions were unreadable: this node copies them from its peers"
-            ));
-        }
-        lines.extend(read_only.as_ref().map(ToString::to_string));
-        (!lines.is_empty()).then(|| lines.join("\n"))
-    }
-}
-
 struct DocumentsInner {
     versions: SharedVersions,
     store: Arc<Mutex<DocumentStore>>,
     vault: DataKeyVault,
     rng: Rng,
+    config: LiveConfig,
     handle: ReplicationHandle,
     queries: PeerQueries,
     validators: RwLock<BTreeMap<&'static str, ChangeValidator>>,
@@ -274,7 +223,13 @@ struct DocumentsInner {
     changed: watch::Sender<u128>,
     /// See [`Documents::mark_applied`].
     applied: watch::Sender<Option<u128>>,
-    /// Whether the initial sync with the peers is complete.
+    completeness: watch::Sender<Completeness>,
+    /// See [`Documents::watch_missing`].
+    missing: watch::Sender<Option<MissingDocuments>>,
+    missing_gauge: IntGauge,
+    /// See [`Documents::accept_loss`].
+    accepted_loss: watch::Sender<Option<AcceptedLoss>>,
+    /// Whether the store is complete, and the initial sync with the peers is done.
     caught_up: watch::Sender<bool>,
     /// The peers whose documents have differed for several seconds.
     diverged_peers: Mutex<Vec<NodeName>>,
@@ -285,6 +240,8 @@ struct DocumentsInner {
 pub struct DocumentsDeps {
     /// The documents loaded from disk.
     pub stored: LocalDocuments,
+    /// The configuration, which names the nodes that may have documents.
+    pub config: LiveConfig,
     /// The replica.
     pub handle: ReplicationHandle,
     /// Sends queries to peers.
@@ -313,24 +270,38 @@ impl Documents {
     pub fn start(deps: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
         let DocumentsDeps {
             stored,
+            config,
             handle,
             queries,
             rng,
             transition_check,
         } = deps;
+
         let diverged_gauge = IntGauge::new(
             "castor_documents_differing_nodes",
             "Nodes whose stored definitions or settings have differed from this node's for \
              several seconds.",
         )?;
         registry.register(Box::new(diverged_gauge.clone()))?;
+        let missing_gauge = IntGauge::new(
+            "castor_documents_missing",
+            "1 while this node is not ready because it lacks the cluster's stored settings, \
+             definitions, keys and second factors.",
+        )?;
+        registry.register(Box::new(missing_gauge.clone()))?;
+
         let versions = stored.versions().clone();
         let digest = versions.read().digest();
         let this = Self(Arc::new(DocumentsInner {
             versions,
+            completeness: watch::channel(Completeness::from_store(&stored.store)).0,
+            missing: watch::channel(None).0,
+            missing_gauge,
+            accepted_loss: watch::channel(None).0,
             store: Arc::new(Mutex::new(stored.store)),
             vault: DataKeyVault::default(),
             rng,
+            config,
             handle,
             queries,
             validators: RwLock::default(),
@@ -343,11 +314,19 @@ impl Documents {
             diverged_gauge,
         }));
         this.load_data_keys();
+
+        // Peers take a node that announces the other topic without this one for an older release.
+        let responder = this.clone();
+        this.0.queries.register(STATE_TOPIC, move |_, (): ()| {
+            let this = responder.clone();
+            async move { this.store_state().await }
+        });
         let responder = this.clone();
         this.0.queries.register(TOPIC, move |from, query| {
             let this = responder.clone();
             async move { this.handle_query(from, query).await }
         });
+
         this.publish_digest();
         tokio::spawn(this.clone().run_anti_entropy());
         Ok(this)
@@ -476,6 +455,10 @@ impl Documents {
     }
 
     fn check_ready(&self) -> Result<(), DocumentChangeError> {
+        if !self.is_complete() {
+            return Err(DocumentChangeError::NotReady);
+        }
+
         match self.0.handle.readiness() {
             Readiness::Ready | Readiness::Draining => Ok(()),
             Readiness::Bootstrapping | Readiness::Unready => Err(DocumentChangeError::NotReady),

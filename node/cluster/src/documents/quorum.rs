@@ -128,6 +128,10 @@ impl Documents {
     }
 
     pub(super) fn voter_state(&self) -> DocumentReply {
+        if !self.is_complete() {
+            return DocumentReply::Incomplete;
+        }
+
         let voters = &self.0.handle.reachability().voters;
         DocumentReply::VoterState {
             list_in_force: voters
@@ -144,7 +148,7 @@ impl Documents {
         self.0
             .store
             .lock()
-            .is_ok_and(|store| store.write_error().is_some())
+            .is_ok_and(|store| store.write_error().is_some() || store.gap().is_some())
     }
 
     /// Copies all documents of the old voters that this node lacks.
@@ -156,6 +160,11 @@ impl Documents {
                 .queries
                 .query(node, TOPIC, &DocumentQuery::VoterState, PEER_TIMEOUT)
                 .await?;
+            anyhow::ensure!(
+                !matches!(state, DocumentReply::Incomplete),
+                "{node} lacks the cluster's documents"
+            );
+
             let local = self.0.versions.read().digest();
             if !matches!(state, DocumentReply::VoterState { digest, .. } if digest == local)
                 && let Some(disk_error) = self.sync_from(node).await?

@@ -12,6 +12,7 @@ use castor_proto::error::SealedValueError;
 use castor_proto::seal::KeyRing;
 use zeroize::Zeroizing;
 
+use super::completeness::DocumentSource;
 use super::secrets::{BackupDecryptor, DATA_KEY};
 use super::signing_keys::{SigningKeyMerge, SigningKeyTexts};
 use super::{
@@ -61,7 +62,7 @@ impl Documents {
     /// Imports a backup's history, and reverts the documents that have changed since.
     ///
     /// The new versions have a higher epoch, so they win over those of a node that rejoins with an
-    /// old disk.
+    /// old disk. On a node that lacks the cluster's documents, the backup supplies them.
     ///
     /// # Errors
     /// See [`DocumentChangeError`]. Nothing is restored on error.
@@ -72,7 +73,8 @@ impl Documents {
         author: &str,
     ) -> Result<SavedChanges, DocumentChangeError> {
         let _guard = self.0.write_lock.lock().await;
-        self.check_ready()?;
+        self.check_restorable(&restore)?;
+
         let skipped = self.remove_unportable(&mut restore);
         let decryptor = BackupDecryptor::new(&restore.versions, restore.ring.as_deref());
         let (keys, key_notes) = self.extract_signing_keys(&mut restore, &decryptor)?;
@@ -99,7 +101,9 @@ impl Documents {
             &transitions,
         )?;
         let versions = [restore.versions, merge_versions, new_versions.clone()].concat();
+
         let written = self.write(versions).await?;
+        self.complete(DocumentSource::Backup).await?;
         let (stored_on, pending_on) = self.replicate(&written.new).await;
         Ok(SavedChanges {
             versions: new_versions,
@@ -119,7 +123,7 @@ impl Documents {
         restore: DocumentRestore,
         describer: DocumentDescriber,
     ) -> Result<RestorePreview, DocumentChangeError> {
-        self.check_ready()?;
+        self.check_restorable(&restore)?;
         let is_own_backup = self.restores_secrets(&restore);
         let this = self.clone();
         // The preview decrypts every MFA record.
@@ -136,6 +140,26 @@ impl Documents {
             .notes
             .extend(validation.map_err(DocumentChangeError::rejected)?);
         Ok(preview)
+    }
+
+    /// Checks that this node is ready, or that it only lacks the documents and the backup has them
+    /// all.
+    fn check_restorable(&self, restore: &DocumentRestore) -> Result<(), DocumentChangeError> {
+        if !self.0.handle.progress().borrow().bootstrapped {
+            return Err(DocumentChangeError::NotReady);
+        }
+        if self.is_complete() {
+            return self.check_ready();
+        }
+
+        // *Security*: without the second factors, the password alone would enroll new ones.
+        if !self.restores_secrets(restore) {
+            let message = "this node lacks the cluster's documents, and the backup shares no key with it, so second factors and signing \
+                 keys would be left out. If the backup is of this cluster, add --secrets. Otherwise run castor start-alone \
+                 --accept-data-loss first";
+            return Err(DocumentChangeError::Rejected(message.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns whether the backup is of this cluster, or the operator has asked for all of it.

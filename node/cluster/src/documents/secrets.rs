@@ -170,6 +170,25 @@ impl DataKeyVault {
         open(&keys, id, sealed)
     }
 
+    /// Counts the secrets whose data key this node has not unwrapped.
+    pub(super) fn count_undecryptable(&self, versions: &VersionSet) -> usize {
+        let keys = self.keys();
+        let has_key = |id: KeyId| keys.as_ref().is_some_and(|keys| keys.get(id).is_some());
+        let is_unwrapped = |version: &DocumentVersion| {
+            let mut unwrapped = keys.iter().flat_map(|keys| keys.iter());
+            unwrapped.any(|entry| data_key_id(entry.key()) == *version.id())
+        };
+
+        // This runs after every change, so the usual case must not read every secret.
+        if keys.is_some() && versions.by_kind(DATA_KEY).all(is_unwrapped) {
+            return 0;
+        }
+
+        let secrets = SECRET_KINDS.iter().flat_map(|kind| versions.by_kind(kind));
+        let key_ids = secrets.map(|version| wrapping_key_id(&version.content_uncached()?));
+        key_ids.filter(|id| !id.is_some_and(has_key)).count()
+    }
+
     /// Returns the unwrapped data keys whose wrapping key `matches`, or that have no readable
     /// stored version.
     pub(super) fn wrapped_by(

@@ -67,6 +67,9 @@ pub enum KeyChangeError {
          castor upgrade finish first"
     )]
     UpgradePending,
+    /// This node lacks the documents, so it cannot know which keys their secrets need.
+    #[error("no key was changed: this node lacks the cluster's documents; see castor status")]
+    MissingDocuments,
     /// These nodes do not respond, so the change was not begun.
     #[error("no key was changed: {} cannot be reached. Start all nodes, or run castor members remove for one that will not return", join_names(.0))]
     Unreachable(Vec<NodeName>),
@@ -295,7 +298,15 @@ impl KeyManager {
         self.install_within(PROPAGATION_TIMEOUT).await
     }
 
+    fn require_documents(&self) -> Result<(), KeyChangeError> {
+        match &self.0.documents {
+            Some(documents) if !documents.is_complete() => Err(KeyChangeError::MissingDocuments),
+            _ => Ok(()),
+        }
+    }
+
     async fn install_within(&self, timeout: Duration) -> Result<KeyId, KeyChangeError> {
+        self.require_documents()?;
         let status = self.0.handle.status().await?;
         if status.upgrade == UpgradeState::Open {
             return Err(KeyChangeError::UpgradePending);
@@ -417,6 +428,7 @@ impl KeyManager {
     /// Fails for the current key and, without `force`, for a key that sessions may still need.
     #[boxed]
     pub async fn remove(&self, id: KeyId, force: bool) -> Result<(), KeyChangeError> {
+        self.require_documents()?;
         let _guard = self
             .0
             .command_lock

@@ -82,7 +82,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
     // Restart from a copy, because this process still has the store open.
     let copy = dir.path().join("again");
     std::fs::create_dir_all(copy.join("n1")).unwrap();
-    for file in ["documents", "documents-wal", "keys"] {
+    for file in ["documents", "documents-wal", "last-commit", "keys"] {
         let from = dir.path().join("n1").join(file);
         std::fs::copy(from, copy.join("n1").join(file)).unwrap();
     }

@@ -157,6 +157,8 @@ pub(super) const CODES: [&str; 55] = [
     // A peer has refused the local node, or the node has not reached a majority of `cluster.expect`. It
     // [does not start alone](../operating/cluster.md#bootstrap-and-kubernetes) until you run `castor start-alone`.
     //
+    // A node also waits while it [lacks the cluster's documents](../operating/keys.md#a-node-without-its-documents).
+    //
     // After all nodes were down, a [restore](../operating/journal.md) may also wait for the journal of a node, or for the correct time.
     "start-blocked",
     // A node runs in a container, and `node.state_folder` is on the container's own file system, on tmpfs or on an `emptyDir`. A replaced

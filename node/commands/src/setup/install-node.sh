@@ -65,25 +65,40 @@ if cmp -s "$started.tmp" "$started"; then systemctl start castor; else systemctl
   fail "the service does not start; see: journalctl -u castor"
 mv "$started.tmp" "$started"
 
+# A node that was added to a cluster must reach the others.
+joined=/etc/castor/.joined
+check_joined() {
+  status=$("$program" status 2>/dev/null) || true
+  if ! echo "$status" | grep -q "^no other node is known"; then
+    touch "$joined"
+  elif [ -e added ] && [ ! -e "$joined" ] && echo "$status" | grep "^seed " >&2; then
+    fail "the node cannot reach any other node. Open 8445/udp between all nodes in both directions, then run this again"
+  fi
+}
+
 left=120
 until "$program" status 2>/dev/null | grep -q "^{{ name }} is ready"; do
-  # Hosts are installed one after the other. Waiting here would keep the others down until this node gives up its sessions.
-  if "$program" status --json 2>/dev/null | grep -qE '"blocked": *"journal"|"waiting_for_journals"'; then
+  # Hosts are installed one after the other, so waiting here would keep the others down.
+  status=$("$program" status --json 2>/dev/null) || true
+  if echo "$status" | grep -qE '"blocked": *"journal"|"waiting_for_journals"'; then
     say "not ready: no other node serves, and this one waits to restore the sessions. Start the other nodes now; see: castor status"
     exit
+  elif echo "$status" | grep -qE '"reason": *"never_had"'; then
+    check_joined
+    say "installed. It becomes ready when it has met a ready node, or all nodes of a new cluster; see: castor status"
+    exit
+  elif echo "$status" | grep -qE '"reason": *"expected"'; then
+    check_joined
+    say "installed. It becomes ready when it has met a ready node, or after castor backup restore; see: castor status"
+    exit
+  elif echo "$status" | grep -qE '"blocked": *"documents"'; then
+    fail "$("$program" status 2>/dev/null | grep '^waiting: ')"
   fi
   left=$((left - 1))
   [ "$left" -gt 0 ] || fail "the node runs, but is not ready after a minute; see: castor status"
   sleep 0.5
 done
-# The first node of a new cluster is alone. One that was added must reach the others, or it would be a cluster of its own.
-joined=/etc/castor/.joined
-status=$("$program" status 2>/dev/null) || true
-if ! echo "$status" | grep -q "^no other node is known"; then
-  touch "$joined"
-elif [ -e added ] && [ ! -e "$joined" ] && echo "$status" | grep "^seed " >&2; then
-  fail "the node cannot reach any other node. Open 8445/udp between all nodes in both directions, then run this again"
-fi
+check_joined
 say "ready"
 # What an operator should know at once, such as a setting that the other nodes have and this one lacks.
 "$program" status 2>/dev/null | sed -n -E 's/^(degraded:|differs:|seed) /{{ name }}: &/p'

@@ -35,6 +35,7 @@ pub struct NodeTemplateParams {
     pub cluster: String,
     pub cluster_listen: String,
     pub seeds: Vec<String>,
+    pub expect_documents: bool,
     /// The MFA voters.
     pub voters: Vec<String>,
     pub accept_without_quorum: bool,

@@ -191,6 +191,11 @@ impl SetupWriter<'_> {
         })
     }
 
+    /// Returns whether the CA was restored from a backup.
+    fn is_restored(&self) -> bool {
+        std::fs::read(self.dir.join(SERVICE_MARKER_FILE)).is_ok_and(|marker| marker.is_empty())
+    }
+
     fn ca_dir(&self) -> PathBuf {
         self.dir.join("authority")
     }
@@ -357,11 +362,16 @@ impl SetupWriter<'_> {
         let (marker, service_url) = (self.dir.join(SERVICE_MARKER_FILE), &self.plan.service_url);
         let marked_url = std::fs::read_to_string(&marker).ok();
         let mut notes = Vec::new();
-        if marked_url.as_deref() == Some("") {
+        if self.is_restored() {
             notes.push(format!(
                 "no service definition was created for {service_url}: this cluster and its \
                  definitions were restored from a backup"
             ));
+            notes.push(
+                "nodes with empty disks log nobody in until a peer or `castor backup restore` supplies the stored settings, \
+                 definitions and second factors"
+                    .to_owned(),
+            );
         } else if marked_url.as_ref() != Some(service_url) {
             let (name, text) = initial_definition(service_url);
             let path = folder.join(name);
@@ -405,7 +415,11 @@ impl SetupWriter<'_> {
         archive.add_file("castor.service", SYSTEMD_UNIT.as_bytes())?;
         archive.add_file("60-castor.conf", SYSCTL.as_bytes())?;
         let settings = std::fs::read_to_string(self.dir.join(common::COMMON_SETTINGS_FILE))?;
-        let per_node = node_params(self.plan, voters, name, address).render()?;
+        let per_node = NodeTemplateParams {
+            expect_documents: self.is_restored(),
+            ..node_params(self.plan, voters, name, address)
+        };
+        let per_node = per_node.render()?;
         archive.add_file(
             "castor.toml",
             common::merge(&per_node, &settings)?.as_bytes(),
@@ -546,6 +560,7 @@ fn node_params(
             .values()
             .map(|node| with_port(*node, CLUSTER_PORT))
             .collect(),
+        expect_documents: false,
         voters: voters.iter().map(ToString::to_string).collect(),
         accept_without_quorum: plan.accept_mfa_without_quorum,
         snapshot: match plan.journal {

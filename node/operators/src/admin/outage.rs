@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use axum::extract::{Extension, State};
+use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Form, Json, Router};
 use http::StatusCode;
@@ -15,6 +15,7 @@ use super::api::{error_response, replication_error};
 use castor_api::journal::DiscardResponse;
 use castor_api::lifecycle::{self, MAX_QUORUM_OVERRIDE, QuorumOverrideStatus};
 use castor_audit::AuditAction;
+use castor_cluster::documents::{AcceptedLoss, Documents};
 use castor_ops::replica;
 use castor_web::routing::{get, post};
 
@@ -34,17 +35,54 @@ pub(super) fn routes() -> Router<Admin> {
         )
 }
 
-async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Actor>) -> Response {
-    if !admin.health.has_started() {
+#[derive(Deserialize)]
+struct StartAloneOptions {
+    /// Whether the node may also start without documents that it has had.
+    #[serde(default)]
+    accept_data_loss: bool,
+}
+
+async fn start_alone(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Query(options): Query<StartAloneOptions>,
+) -> Response {
+    let was_bootstrapping = !admin.health.has_started();
+    if was_bootstrapping {
         let node = admin.replication.node().to_string();
         admin.audit_action(&actor, AuditAction::NodeStartedAlone, node);
         if let Err(error) = admin.replication.start_alone().await {
             return replication_error(error);
         }
-        admin.replication.ready_within(READY_TIMEOUT).await;
     }
+
+    let loss = if options.accept_data_loss {
+        AcceptedLoss::All
+    } else {
+        AcceptedLoss::OfPeers
+    };
+    // In its own task, so that the audit event is written however long the start takes.
+    let acceptance = tokio::spawn(accept_loss(admin.clone(), actor, loss));
+    let started = async {
+        let _ = acceptance.await;
+        let has_documents = admin.cluster_documents().is_none_or(Documents::is_complete);
+        if was_bootstrapping || (has_documents && !admin.health.has_served()) {
+            admin.replication.ready_within(READY_TIMEOUT).await;
+        }
+    };
+    let _ = tokio::time::timeout(READY_TIMEOUT, started).await;
+
     let state = replica::readiness_label(admin.health.readiness()).to_owned();
     Json(lifecycle::NodeStateResponse { state }).into_response()
+}
+
+async fn accept_loss(admin: Admin, actor: Actor, loss: AcceptedLoss) {
+    if let Some(documents) = admin.cluster_documents()
+        && let Some(gap) = documents.accept_loss(loss).await
+    {
+        let resource = format!("{}: {gap}", admin.replication.node());
+        admin.audit_action(&actor, AuditAction::DocumentLossAccepted, resource);
+    }
 }
 
 async fn discard_journals(
