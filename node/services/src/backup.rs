@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use super::definition::DefinitionStatus;
@@ -26,6 +26,7 @@ use castor_util::files::{self, PRIVATE};
 pub const BACKUP_FOLDER: &str = "definitions";
 /// Lists the missing files. Each name is terminated by a zero byte.
 const MISSING_LIST_FILE: &str = ".missing";
+const MAX_COPY_THREADS: usize = 16;
 
 /// Loads a folder as a running node sees it, including missing definitions that are still active.
 /// Also returns the missing definitions, or the error from reading their list. Blocks, and writes
@@ -123,7 +124,7 @@ impl DefinitionBackup {
         if std::fs::read(&list).unwrap_or_default() == names {
             return Ok(());
         }
-        files::write(&list, &names, PRIVATE).map_err(io::Error::other)
+        files::replace(&list, &names, PRIVATE)
     }
 
     fn sync_files(&self, loaded: &DefinitionsByPath) -> io::Result<()> {
@@ -138,6 +139,8 @@ impl DefinitionBackup {
                 std::fs::remove_file(copy)?;
             }
         }
+
+        let mut outdated = Vec::new();
         for (original, service) in loaded {
             let Ok(name) = original.strip_prefix(&self.source) else {
                 continue;
@@ -148,22 +151,45 @@ impl DefinitionBackup {
                 && let Ok(metadata) = std::fs::metadata(original)
                 && !std::fs::metadata(&copy).is_ok_and(|copy| is_up_to_date(&copy, &metadata))
             {
-                copy.parent()
-                    .map(|folder| dir_builder.create(folder))
-                    .transpose()?;
-                let mut options = File::options();
-                options
-                    .write(true)
-                    .create(true)
-                    .truncate(true)
-                    .mode(PRIVATE);
-                let mut copy = options.open(&copy)?;
-                io::copy(&mut File::open(original)?, &mut copy)?;
-                copy.set_modified(metadata.modified()?)?;
+                dir_builder.create(copy.parent().unwrap_or(&self.path))?;
+                outdated.push((original.clone(), copy));
             }
         }
-        Ok(())
+
+        copy_concurrently(&outdated)
     }
+}
+
+/// Copies each original to its backup. Each copy waits for the disk twice, and concurrent ones
+/// share these waits, which matters at the first start with thousands of files.
+fn copy_concurrently(pairs: &[(PathBuf, PathBuf)]) -> io::Result<()> {
+    let copy_all = |pairs: &[(PathBuf, PathBuf)]| {
+        pairs
+            .iter()
+            .try_for_each(|(original, copy)| copy_file(original, copy))
+    };
+
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for chunk in pairs.chunks(pairs.len().div_ceil(MAX_COPY_THREADS).max(1)) {
+            threads.push(std::thread::Builder::new().spawn_scoped(scope, move || copy_all(chunk))?);
+        }
+
+        for thread in threads {
+            thread
+                .join()
+                .map_err(|_| io::Error::other("copying was interrupted"))??;
+        }
+        Ok(())
+    })
+}
+
+/// Copies a file atomically. A truncated copy of a YAML definition could be valid, but lack its
+/// access rules.
+fn copy_file(original: &Path, copy: &Path) -> io::Result<()> {
+    let modified = std::fs::metadata(original)?.modified()?;
+    files::replace(copy, &std::fs::read(original)?, PRIVATE)?;
+    File::open(copy)?.set_modified(modified)
 }
 
 fn is_up_to_date(copy: &Metadata, original: &Metadata) -> bool {
