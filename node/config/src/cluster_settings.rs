@@ -2,20 +2,25 @@
 //!
 //! They override the built-in defaults, and are overridden by the node's file, its environment and
 //! `--set`. A setting that this release cannot parse, or that conflicts with the node's own
-//! settings, is skipped and reported; the rest still apply. Storage and replication of the settings
+//! settings, is skipped and reported; the rest still apply. Only the MFA rule is never skipped. Storage and replication of the settings
 //! are outside this crate.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use castor_proto::time::WallMs;
 
 use super::renames::display_name;
 use super::schema::{ConfigProblem, SettingSpec};
 use super::source::{self, RawSetting, RawSettingValue, SettingOrigin};
-use super::{Config, ConfigError, LoadedConfig, known_keys, parse_entries, sections};
+use super::value::SettingValue as _;
+use super::{Config, ConfigError, LoadedConfig, UserSelector, known_keys, parse_entries, sections};
 
 /// The size limit for a value in TOML form.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024;
+
+/// The stored name of `factors.required_for`.
+const MFA_RULE: &str = "factors.demanded_of";
 
 /// Settings that refer to addresses and users of one particular cluster. Copying them to another
 /// cluster does harm: the wrong public URL breaks all logins, and the wrong user list exempts users
@@ -154,8 +159,26 @@ pub(super) fn merge(
     local: &LoadedConfig,
     shared: &ClusterSettingMap,
 ) -> (LoadedConfig, Vec<String>) {
-    let (_, loaded, rejected) = select_compatible(local, shared);
+    let (accepted, mut loaded, mut rejected) = select_compatible(local, shared);
+
+    // *Security*: a node that skipped the rule, for example because its file lists no voters, would
+    // let the password alone pass.
+    let is_skipped = !accepted.contains_key(MFA_RULE) && !local.entries.contains_key(MFA_RULE);
+    if let Some(rule) = shared.get(MFA_RULE).filter(|_| is_skipped) {
+        loaded.config.factors.demanded_of = parse_mfa_rule(&rule.value);
+        rejected.push(format!(
+            "{} is enforced nevertheless, so its users may be unable to log in on this node",
+            display_name(MFA_RULE)
+        ));
+    }
     (loaded, rejected)
+}
+
+/// Parses the users who need MFA. A rule that this release cannot read applies to everybody.
+fn parse_mfa_rule(value: &str) -> Vec<UserSelector> {
+    source::parse_toml_value(value)
+        .and_then(|value| Vec::from_toml(&value, Path::new("")).ok())
+        .unwrap_or_else(|| vec![UserSelector::Name("*".to_owned())])
 }
 
 type RawSettings = BTreeMap<String, RawSetting>;

@@ -350,6 +350,31 @@ fn loss_is_accepted_by_one_audited_command() {
 }
 
 #[test]
+fn stored_mfa_rule_holds_on_a_node_whose_file_lists_no_voters() {
+    let dir = ClusterDir::new();
+    let node = dir.node("cas1").start();
+    node.wait_ready();
+    run_ok(
+        &node,
+        &["settings", "set", "factors.required_for", "casuser"],
+    );
+    stop(node);
+
+    let node = dir
+        .node("cas1")
+        .set("cluster.advertise=127.0.0.1:8445")
+        .start();
+    node.wait_ready();
+
+    assert_ne!(submit_password(&node), PasswordOutcome::Session);
+    node.wait_until("degraded", || {
+        status(&node)["degraded"]
+            .to_string()
+            .contains("factors.voters")
+    });
+}
+
+#[test]
 fn secrets_that_an_old_key_file_cannot_decrypt_make_the_node_degraded() {
     let dir = ClusterDir::new();
     let node = start_with_mfa(&dir);

@@ -271,3 +271,19 @@ fn cluster_specific_settings_are_shareable() {
         assert_eq!(check_shareable(key), Ok(()));
     }
 }
+
+#[test]
+fn mfa_rule_is_enforced_even_if_the_node_rejects_it() {
+    let without_voters = load_local("[cluster]\nadvertise = \"192.0.2.1:8445\"\n");
+
+    for (value, expected) in [("[\"ada\"]", "ada"), ("{ later = \"syntax\" }", "*")] {
+        let (merged, rejected) = merge(&without_voters, &settings(&[(MFA_RULE, value)]));
+
+        let expected = [UserSelector::Name(expected.to_owned())];
+        assert_eq!(merged.config.factors.demanded_of, expected);
+        assert!(
+            rejected.concat().contains("enforced nevertheless"),
+            "{rejected:?}"
+        );
+    }
+}
