@@ -33,6 +33,7 @@ pub struct TestCluster {
     ca: CertificateAuthority,
     ring: KeyRing,
     pub(crate) seeds: Vec<String>,
+    pub(crate) voters: Vec<NodeName>,
 }
 
 /// A node without HTTP.
@@ -52,6 +53,7 @@ impl TestCluster {
             ca: CertificateAuthority::create(name, now, 1).unwrap(),
             ring: KeyRing::new(None, key, None).unwrap(),
             seeds: Vec::new(),
+            voters: Vec::new(),
         }
     }
 
@@ -67,6 +69,7 @@ impl TestCluster {
         };
         let mut config = Config::defaults().unwrap();
         config.node.state_folder = folder.join(name);
+        config.factors.voters.clone_from(&self.voters);
         let keys = StoredClusterKeys::open(
             &config,
             &self.ring,

@@ -34,8 +34,8 @@ use castor_config::value::SettingValue as _;
     not ready."
 )]
 pub(super) struct StartAloneArgs {
-    /// Also starts a node whose own store is missing, damaged, outdated or unreadable. It serves
-    /// with the documents that it can still read.
+    /// Also starts if the store of this node or of a linked peer is missing, damaged, outdated or
+    /// unreadable. The nodes serve with the documents that they can still read.
     #[arg(long)]
     accept_data_loss: bool,
     #[command(flatten)]
@@ -83,7 +83,8 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
         )));
     } else if lacked_documents {
         print_stderr(
-            "stored settings, services, signing keys and second factors may be missing: check the MFA rules before users log in",
+            "unless a peer has just supplied them, stored settings, services, signing keys and second factors are missing: check the MFA \
+             rules before users log in",
         );
     }
 

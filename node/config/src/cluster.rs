@@ -49,7 +49,7 @@ section! {
         expect: Option<usize> = "" in "1"..="30", Reload;
         /// Whether the cluster has had stored settings, definitions, keys or second factors. If set, nodes with empty
         /// disks never start a new cluster, but wait for a peer that has these documents or for `castor backup restore`.
-        /// Set it for a disaster recovery. It may stay set afterwards.
+        /// Set it for a disaster recovery. It may stay set afterwards, except for a rollback to 0.3.
         expect_documents: bool = "false", Restart;
         /// How long a stopping node may take to finish open requests and replicate its last
         /// changes.

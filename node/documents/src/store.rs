@@ -100,19 +100,16 @@ impl DocumentStore {
         self.quarantined.as_ref()
     }
 
-    /// Declares the versions in memory complete, and writes them to a new store on disk.
+    /// Writes the versions in memory and `versions` to a new store on disk, which closes the gap.
     ///
     /// # Errors
-    /// See [`DiskError`]. The gap then remains.
-    pub fn complete(&mut self) -> Result<(), DiskError> {
-        if self.gap.is_none() {
-            return Ok(());
-        }
+    /// See [`DiskError`]. Nothing changes in memory on error.
+    pub fn complete(&mut self, versions: Vec<DocumentVersion>) -> Result<(), DiskError> {
         if let Some(error) = &self.write_error {
             return Err(error.clone());
         }
 
-        self.rebuild()?;
+        self.rebuild(versions)?;
         self.gap = None;
         Ok(())
     }
@@ -221,7 +218,7 @@ impl DocumentStore {
                 tracing::error!(
                     "the store of definitions, settings and keys was corrupt and is being rebuilt from memory"
                 );
-                self.rebuild().is_ok()
+                self.rebuild(Vec::new()).is_ok()
             }
             Some(loaded) if loaded.gap.is_none() => self.adopt_if_complete(loaded.versions),
             _ => false,
@@ -248,11 +245,17 @@ impl DocumentStore {
         is_complete
     }
 
-    fn rebuild(&mut self) -> Result<(), DiskError> {
-        let versions: Vec<DocumentVersion> = self.versions.read().iter().cloned().collect();
+    fn rebuild(&mut self, added: Vec<DocumentVersion>) -> Result<(), DiskError> {
+        let mut joined = self.versions.read().clone();
+        for version in added {
+            joined.join(version);
+        }
+
+        let versions: Vec<DocumentVersion> = joined.iter().cloned().collect();
         if let Some(path) = self.disk.rebuild(&versions)? {
             self.quarantined = Some(path);
         }
+        self.versions.replace(joined);
         Ok(())
     }
 }

@@ -238,6 +238,7 @@ fn new_node_does_not_start_a_cluster_with_one_that_has_lost_its_documents() {
     expect_waiting(&cas1, "missing", "documents is missing");
     expect_waiting(&cas2, "never_had", "cas1 has lost them");
 
+    assert_eq!(run(&cas2, &["start-alone"]).code, 3);
     run_ok(&cas1, &["start-alone", "--accept-data-loss"]);
     cas2.wait_ready();
 }

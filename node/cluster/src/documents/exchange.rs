@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::completeness::STATE_TOPIC;
 use super::{DocumentChange, Documents, batch_timeout};
 use castor_util::clock::timer_now;
 
@@ -124,6 +125,11 @@ impl Documents {
 
     pub(super) async fn handle_query(&self, from: NodeName, query: DocumentQuery) -> DocumentReply {
         match query {
+            DocumentQuery::Summary | DocumentQuery::SummaryAfter(_) | DocumentQuery::Fetch(..)
+                if self.must_withhold_from(&from) =>
+            {
+                DocumentReply::Incomplete
+            }
             DocumentQuery::Validate(changes) => {
                 let result = self.validate_locally(&changes).await;
                 DocumentReply::Validated(result.map_err(|error| error.to_string()))
@@ -167,6 +173,14 @@ impl Documents {
                 DocumentReply::Fetched(texts, versions.peek().is_some())
             }
         }
+    }
+
+    /// Returns whether this node has only a part of the documents, which a peer of a release before
+    /// 0.4 would take for all. This node would in turn believe that peer.
+    fn must_withhold_from(&self, peer: &NodeName) -> bool {
+        !self.is_complete()
+            && !self.0.versions.read().is_empty()
+            && !self.0.queries.peers_supporting(STATE_TOPIC).contains(peer)
     }
 
     fn summary_page(&self, last: Option<&DocumentId>, limit: usize) -> DocumentReply {

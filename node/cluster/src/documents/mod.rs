@@ -18,6 +18,7 @@ mod local;
 pub mod name_ids;
 pub mod oidc_key;
 mod quorum;
+mod refill;
 mod restore;
 mod revocation;
 pub mod saml_key;
@@ -329,6 +330,7 @@ impl Documents {
 
         this.publish_digest();
         tokio::spawn(this.clone().run_anti_entropy());
+        tokio::spawn(this.clone().finish_refill());
         Ok(this)
     }
 

@@ -102,9 +102,14 @@ impl Documents {
         )?;
         let versions = [restore.versions, merge_versions, new_versions.clone()].concat();
 
-        let written = self.write(versions).await?;
-        self.complete(DocumentSource::Backup).await?;
-        let (stored_on, pending_on) = self.replicate(&written.new).await;
+        let written = if self.is_complete() {
+            self.write(versions).await?.new
+        } else {
+            self.complete(DocumentSource::Backup, versions.clone())
+                .await?;
+            versions
+        };
+        let (stored_on, pending_on) = self.replicate(&written).await;
         Ok(SavedChanges {
             versions: new_versions,
             stored_on,

@@ -107,3 +107,24 @@ async fn stolen_data_key_cannot_decrypt_secrets_after_ban() {
         );
     }
 }
+
+#[tokio::test]
+async fn refilled_voter_cannot_testify_until_it_has_met_all_voters() {
+    let folder = tempfile::tempdir().unwrap();
+    let marker = folder.path().join("n2/refilled");
+    let mut cluster = TestCluster::new("test", 1);
+    let n1 = cluster.start("n1", folder.path()).await;
+    n1.wait_until_ready().await;
+    cluster.voters = ["n1", "n2", "n3"]
+        .map(|name| NodeName::parse(name).unwrap())
+        .into();
+
+    let n2 = cluster.start("n2", folder.path()).await;
+    n2.wait_until_ready().await;
+    let is_intact = || n2.documents.require_intact_majority().is_ok();
+    wait_until("n2 counts as refilled", || !is_intact()).await;
+    assert!(marker.exists());
+
+    let _n3 = cluster.start("n3", folder.path()).await;
+    wait_until("n2 has compared", || !marker.exists() && is_intact()).await;
+}

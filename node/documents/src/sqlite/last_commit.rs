@@ -4,7 +4,8 @@
 //! The database counts its commits too, so comparing the two numbers reveals such a loss. The name
 //! does not begin with `documents`, so that copying `documents*` does not replace this file.
 //!
-//! Version 1 is one line: `castor-last-commit-v1`, the number, and a checksum of the two.
+//! Version 1 is one line: `castor-last-commit-v1`, the number, and a checksum of the two. Before the
+//! first commit, the word `new` or `expected` stands for the number.
 
 use std::io;
 use std::path::Path;
@@ -15,13 +16,36 @@ const FILE_NAME: &str = "last-commit";
 const HEADER: &str = "castor-last-commit-v1";
 const MAX_FILE_BYTES: u64 = 256;
 
-/// Returns the recorded number, or `None` if the file is missing, damaged or unreadable.
-pub(super) fn read(folder: &Path) -> Option<u64> {
+/// The contents of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastCommit {
+    /// The node has not committed, and knows of no documents.
+    New,
+    /// The node has not committed, but knows that there were documents.
+    Expected,
+    Number(u64),
+}
+
+impl LastCommit {
+    pub(super) fn number(self) -> Option<u64> {
+        match self {
+            Self::Number(number) => Some(number),
+            Self::New | Self::Expected => None,
+        }
+    }
+}
+
+/// Returns `None` if the file is missing, damaged or unreadable.
+pub(super) fn read(folder: &Path) -> Option<LastCommit> {
     let bytes = files::read_whole(&folder.join(FILE_NAME), MAX_FILE_BYTES).ok()?;
     let text = String::from_utf8(bytes).ok()?;
-    let commits = text.split(' ').nth(1)?.parse().ok()?;
 
-    (text == format_line(commits)).then_some(commits)
+    let last_commit = match text.split(' ').nth(1)? {
+        "new" => LastCommit::New,
+        "expected" => LastCommit::Expected,
+        number => LastCommit::Number(number.parse().ok()?),
+    };
+    (text == format_line(last_commit)).then_some(last_commit)
 }
 
 /// Returns whether there is such a file, even if it cannot be read.
@@ -29,13 +53,18 @@ pub(super) fn exists(folder: &Path) -> bool {
     folder.join(FILE_NAME).symlink_metadata().is_ok()
 }
 
-pub(super) fn write(folder: &Path, commits: u64) -> io::Result<()> {
-    let line = format_line(commits);
+pub(super) fn write(folder: &Path, last_commit: LastCommit) -> io::Result<()> {
+    let line = format_line(last_commit);
     files::replace(&folder.join(FILE_NAME), line.as_bytes(), files::PRIVATE)
 }
 
-fn format_line(commits: u64) -> String {
-    let fields = format!("{HEADER} {commits}");
+fn format_line(last_commit: LastCommit) -> String {
+    let fields = match last_commit {
+        LastCommit::New => format!("{HEADER} new"),
+        LastCommit::Expected => format!("{HEADER} expected"),
+        LastCommit::Number(number) => format!("{HEADER} {number}"),
+    };
+
     let checksum = blake3::hash(fields.as_bytes()).to_hex();
     format!("{fields} {}\n", &checksum[..16])
 }
@@ -50,9 +79,9 @@ mod tests {
         let path = folder.path().join(FILE_NAME);
         let line = "castor-last-commit-v1 42 02482e3cff40de3f\n";
 
-        write(folder.path(), 42).unwrap();
+        write(folder.path(), LastCommit::Number(42)).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), line);
-        assert_eq!(read(folder.path()), Some(42));
+        assert_eq!(read(folder.path()), Some(LastCommit::Number(42)));
 
         std::fs::write(&path, line.replace(" 42 ", " 40 ")).unwrap();
         assert_eq!(read(folder.path()), None);

@@ -23,6 +23,7 @@ use rusqlite::ErrorCode;
 use crate::disk::{Disk, DiskContents, DiskError, StoreGap};
 use crate::version::DocumentVersion;
 use database::{Database, DatabaseContents, ReadError};
+use last_commit::LastCommit;
 
 pub use database::FORMAT_VERSION;
 
@@ -126,16 +127,16 @@ impl SqliteDisk {
 
     /// Returns the gap if there is no database to open. This must precede the opening, because
     /// SQLite deletes the log of an empty database.
-    fn check_presence(&self, recorded: Option<u64>) -> Result<(), StoreGap> {
+    fn check_presence(&self, last_commit: Option<LastCommit>) -> Result<(), StoreGap> {
         if self.file_size("")? > 0 {
             return Ok(());
         }
 
-        let has_committed = match recorded {
-            Some(commits) => commits > 0,
+        let were_documents = match last_commit {
+            Some(last_commit) => last_commit != LastCommit::New,
             None => last_commit::exists(&self.folder),
         };
-        if has_committed || self.expects_documents || self.file_size("-wal")? > 0 {
+        if were_documents || self.expects_documents || self.file_size("-wal")? > 0 {
             Err(StoreGap::Missing(self.path.clone()))
         } else {
             Err(StoreGap::New)
@@ -291,7 +292,8 @@ impl SqliteDisk {
     }
 
     fn record_commits(&self, commits: u64) -> Result<(), DiskError> {
-        last_commit::write(&self.folder, commits).map_err(|error| self.map_io_error(&error))
+        last_commit::write(&self.folder, LastCommit::Number(commits))
+            .map_err(|error| self.map_io_error(&error))
     }
 
     /// Moves a faulty database and its log aside. Returns the new name, unless both were empty.
@@ -350,14 +352,18 @@ impl Disk for SqliteDisk {
         let locked = self.lock();
 
         // Read the record first, because another process may be committing.
-        let recorded = last_commit::read(&self.folder);
+        let last_commit = last_commit::read(&self.folder);
+        let recorded = last_commit.and_then(LastCommit::number);
         self.commits = self.commits.max(recorded.unwrap_or(0));
 
-        if let Err(gap) = self.check_presence(recorded) {
+        if let Err(gap) = self.check_presence(last_commit) {
             // Remember which gap this is, because the evidence may differ at the next start.
-            if locked.is_ok() && self.commits == 0 {
-                self.commits = u64::from(gap != StoreGap::New);
-                let _ = self.record_commits(self.commits);
+            if locked.is_ok() && recorded.is_none() {
+                let state = match gap {
+                    StoreGap::New => LastCommit::New,
+                    _ => LastCommit::Expected,
+                };
+                let _ = last_commit::write(&self.folder, state);
             }
             return Ok(DiskContents {
                 read_only: locked.err(),

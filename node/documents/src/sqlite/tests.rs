@@ -18,7 +18,7 @@ fn open(disk: SqliteDisk) -> Result<DocumentStore, DiskError> {
 /// Returns a store with `count` commits. Dropping it is like a crash.
 fn fill(disk: SqliteDisk, count: u8) -> DocumentStore {
     let mut store = open(disk).unwrap();
-    store.complete().unwrap();
+    store.complete(Vec::new()).unwrap();
 
     for key in 0..count {
         let text = "ä'\"\n".repeat(100);
@@ -173,6 +173,30 @@ fn store_of_an_older_release_is_complete_only_with_its_log() {
 }
 
 #[test]
+fn store_of_an_older_release_can_be_put_back() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(open(disk(folder.path()).expecting_documents(true)).unwrap());
+
+    write_old_store(folder.path(), &version(1, 1, 1, Some("a")));
+
+    assert_eq!(find_gap(folder.path()), None);
+}
+
+#[test]
+fn failed_completion_leaves_nothing_in_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    let _locking = open(disk(folder.path())).unwrap();
+    let mut store = open(disk(folder.path())).unwrap();
+
+    store
+        .complete(vec![version(1, 1, 1, Some("a"))])
+        .unwrap_err();
+
+    assert!(store.versions().read().is_empty());
+    assert_eq!(store.gap(), Some(&StoreGap::New));
+}
+
+#[test]
 fn full_disk_rejects_writes_and_keeps_data() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = fill(disk(folder.path()).with_max_pages(20), 0);
@@ -237,7 +261,7 @@ fn corrupt_store_is_moved_aside_only_for_a_replacement() {
     assert_eq!(store.gap(), Some(&StoreGap::Damaged(file.clone())));
     assert_eq!(std::fs::read(&file).unwrap(), [b'x'; 9_000]);
 
-    store.complete().unwrap();
+    store.complete(Vec::new()).unwrap();
     let quarantined = store.quarantined().unwrap();
     assert_eq!(std::fs::read(quarantined).unwrap(), [b'x'; 9_000]);
 

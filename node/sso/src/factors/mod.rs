@@ -240,6 +240,14 @@ impl MfaManager {
         author: &str,
         change: impl Fn(&mut MfaRecord) -> Result<T, E>,
     ) -> Result<Result<T, E>, DocumentChangeError> {
+        // A record without factors lets the password alone enroll one, so it must not be stale.
+        if self
+            .load_record(user)
+            .is_ok_and(|record| record.factors().is_empty())
+        {
+            self.documents.require_intact_majority()?;
+        }
+
         let apply = |record: &mut MfaRecord| {
             let is_by_user = author == user.as_str();
             let can_reassign = record.user != *user && !record.is_in_use();

@@ -14,7 +14,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use castor_api::status::{MissingDocuments, MissingDocumentsReason};
-use castor_documents::{DiskError, DocumentStore, StoreGap};
+use castor_documents::{DiskError, DocumentStore, DocumentVersion, StoreGap};
 use castor_proto::ids::NodeName;
 use castor_replication::driver::{PeerQueryError, UnreachableSeed};
 use castor_replication::engine::{Connectivity, EngineStatus};
@@ -54,9 +54,10 @@ pub(super) enum StoreState {
 /// The losses that an operator accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AcceptedLoss {
-    /// Documents that only unreachable nodes may have, if this node has never had any.
+    /// Documents that only unreachable nodes may have, if neither this node nor a linked peer has
+    /// ever had any.
     OfPeers,
-    /// Also the documents that this node has had.
+    /// Also the documents that this node or a linked peer has had.
     All,
 }
 
@@ -107,6 +108,17 @@ impl PeerSurvey {
         complete.map(|(node, _)| node)
     }
 
+    /// Returns what an operator must accept for a node with this gap to start.
+    fn loss_at_stake(&self, gap: &StoreGap) -> AcceptedLoss {
+        let has_had_documents =
+            |state: &StoreState| matches!(state, StoreState::Complete | StoreState::Lost);
+        if *gap == StoreGap::New && !self.states.values().any(has_had_documents) {
+            AcceptedLoss::OfPeers
+        } else {
+            AcceptedLoss::All
+        }
+    }
+
     fn are_all_new(&self) -> bool {
         let is_new = |node| self.states.get(node) == Some(&StoreState::New);
         self.known.iter().all(is_new)
@@ -128,14 +140,21 @@ impl Documents {
     /// Waits for the outcome, and returns the gap if it was accepted.
     #[boxed]
     pub async fn accept_loss(&self, loss: AcceptedLoss) -> Option<StoreGap> {
-        if !loss.covers(&self.gap()?) {
-            return None;
-        }
+        self.gap()?;
 
+        // The order counts for one survey. It must not take effect later, when a peer that stood
+        // against it has stopped.
         self.0
             .accepted_loss
             .send_modify(|accepted| *accepted = Some(loss).max(*accepted));
-        match self.wait_until_complete().await {
+        let mut order = self.0.accepted_loss.subscribe();
+        let source = tokio::select! {
+            biased;
+            source = self.wait_until_complete() => source,
+            _ = order.wait_for(Option::is_none) => return None,
+        };
+
+        match source {
             DocumentSource::AcceptedLoss(gap) => Some(gap),
             _ => None,
         }
@@ -192,19 +211,27 @@ impl Documents {
                     Some(DocumentSource::NewCluster)
                 }
                 None => accepted_loss
-                    .filter(|loss| loss.covers(&gap))
+                    .filter(|loss| *loss >= survey.loss_at_stake(&gap))
                     .map(|_| DocumentSource::AcceptedLoss(gap.clone())),
             };
             if let Some(source) = source {
                 return self.complete_despite_disk(source).await;
             }
 
-            if started.elapsed() < REPORT_DELAY {
-                sleep(POLL_INTERVAL).await;
-            } else {
+            let is_overdue = started.elapsed() >= REPORT_DELAY;
+            if is_overdue || accepted_loss.is_some() {
                 self.report_missing(self.describe_missing(&gap, &unreached, &survey));
-                sleep(SLOW_POLL_INTERVAL).await;
             }
+            if accepted_loss.is_some() {
+                self.0.accepted_loss.send_replace(None);
+            }
+
+            sleep(if is_overdue {
+                SLOW_POLL_INTERVAL
+            } else {
+                POLL_INTERVAL
+            })
+            .await;
         }
     }
 
@@ -267,7 +294,7 @@ impl Documents {
         for node in survey.sources() {
             match self.sync_from(node).await {
                 // A peer that restarted during the copy may have come back with an empty disk.
-                Ok(_) if self.is_still_source(node).await => return Some(node.clone()),
+                Ok(_) if self.is_source(node).await => return Some(node.clone()),
                 Ok(_) => {}
                 Err(error) => {
                     tracing::info!(%node, "cannot copy the documents of a peer: {error:#}")
@@ -277,7 +304,8 @@ impl Documents {
         None
     }
 
-    async fn is_still_source(&self, node: &NodeName) -> bool {
+    /// Returns whether a peer has the cluster's documents now.
+    pub(super) async fn is_source(&self, node: &NodeName) -> bool {
         let state = match self
             .0
             .queries
@@ -336,7 +364,10 @@ impl Documents {
         // A restore that is under way must not be stored in part.
         let _guard = self.0.write_lock.lock().await;
 
-        if let Err(error) = self.complete(source.clone()).await {
+        if matches!(source, DocumentSource::Peer(_)) {
+            self.mark_refilled().await;
+        }
+        if let Err(error) = self.complete(source.clone(), Vec::new()).await {
             let mut store = self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
             store.complete_in_memory(error);
             drop(store);
@@ -344,9 +375,13 @@ impl Documents {
         }
     }
 
-    /// Declares the documents in memory complete, and writes them to a new store. Does nothing if
-    /// they are complete already. The caller holds the write lock.
-    pub(super) async fn complete(&self, source: DocumentSource) -> Result<(), DiskError> {
+    /// Writes the documents in memory and `versions` to a new store, and declares it complete. Does
+    /// nothing if it is complete already. The caller holds the write lock.
+    pub(super) async fn complete(
+        &self,
+        source: DocumentSource,
+        versions: Vec<DocumentVersion>,
+    ) -> Result<(), DiskError> {
         if self.is_complete() {
             return Ok(());
         }
@@ -356,11 +391,12 @@ impl Documents {
             store
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .complete()
+                .complete(versions)
         };
         let completed = tokio::task::spawn_blocking(complete).await;
         completed.map_err(|error| DiskError::Failed(error.to_string()))??;
 
+        self.notify_changed();
         self.announce_complete(source);
         Ok(())
     }
@@ -437,6 +473,12 @@ impl Documents {
         };
 
         let remedy = match reason {
+            MissingDocumentsReason::NeverHad if survey.loss_at_stake(gap) == AcceptedLoss::All => {
+                format!(
+                    "See `castor status` and the logs of the linked nodes, one of which has had the documents. {RECOVER} {ACCEPT} \
+                 `castor start-alone --accept-data-loss`"
+                )
+            }
             MissingDocumentsReason::NeverHad => format!(
                 "Start or reconnect the other nodes; a new cluster is ready when all of them have met. If they are permanently lost, \
                  run `castor backup restore`. {ACCEPT} `castor start-alone`"
@@ -452,12 +494,6 @@ impl Documents {
             detail,
             remedy,
         }
-    }
-}
-
-impl AcceptedLoss {
-    fn covers(self, gap: &StoreGap) -> bool {
-        self == Self::All || *gap == StoreGap::New
     }
 }
 
