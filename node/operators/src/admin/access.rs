@@ -12,6 +12,7 @@ use subtle::ConstantTimeEq as _;
 use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_config::value::Secret;
 use castor_server::{Peer, PeerAddress};
+use castor_util::files::find_user_name;
 
 /// How the clients of a listener are authorized.
 #[derive(Clone, Debug)]
@@ -125,7 +126,7 @@ fn authenticate(access: &AdminAccess, request: &Request) -> Result<Actor, AdminA
         (AdminAccess::Socket | AdminAccess::HelpDesk, Some(PeerAddress::Unix { uid, pid, .. })) => {
             Ok(Actor {
                 name: describe_unix_peer(uid, pid),
-                identity: local_user_name(uid).unwrap_or_else(|| format!("uid {uid}")),
+                identity: find_user_name(uid).unwrap_or_else(|| format!("uid {uid}")),
                 client: None,
             })
         }
@@ -155,18 +156,7 @@ fn has_valid_token(request: &Request, token: &Secret) -> bool {
 
 /// Formats a name such as `uid 1000 (jane), pid 4711`.
 fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
-    let name = local_user_name(uid).map(|name| format!(" ({name})"));
+    let name = find_user_name(uid).map(|name| format!(" ({name})"));
     let pid = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     format!("uid {uid}{}{pid}", name.unwrap_or_default())
-}
-
-/// Looks up `uid` in `/etc/passwd` only. A directory lookup could block, and the uid already
-/// identifies the user.
-fn local_user_name(uid: u32) -> Option<String> {
-    let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    passwd.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
-    })
 }

@@ -128,7 +128,7 @@ fn prepare_restore(
     if let Some(response) = reject_remote(actor) {
         return Err(Box::new(response));
     }
-    let documents = admin.documents()?.clone();
+    let documents = admin.document_store()?.clone();
     let bad_request = |error: InvalidBackupError| {
         Box::new(error_response(StatusCode::BAD_REQUEST, error.to_string()))
     };

@@ -349,8 +349,23 @@ impl Admin {
         actor.audit(&self.audit, action, resource);
     }
 
-    /// Returns the document store, or the response of a node that has none.
+    /// Returns the cluster's documents, or the response of a node that lacks them. An export or a
+    /// backup of such a node would pass for that of an empty cluster.
     fn documents(&self) -> Result<&Documents, Box<Response>> {
+        let documents = self.document_store()?;
+        if !documents.is_complete() {
+            let message = "this node does not have the cluster's stored settings, definitions and keys: use another node, or see \
+                 castor status";
+            return Err(Box::new(error_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                message,
+            )));
+        }
+        Ok(documents)
+    }
+
+    /// Returns the document store, which may be incomplete, or the response of a node that has none.
+    fn document_store(&self) -> Result<&Documents, Box<Response>> {
         let missing = || error_response(StatusCode::NOT_FOUND, NO_DOCUMENTS);
         self.documents.as_ref().ok_or_else(|| Box::new(missing()))
     }
