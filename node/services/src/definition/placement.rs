@@ -165,14 +165,13 @@ impl<'a> PlacementCheck<'a> {
         }
     }
 
-    /// Checks the spelling and the value of a rule that the reader has found.
+    /// Checks the value of a rule that the reader has found. Its letter case may be wrong, which the
+    /// reader has warned of, but the rule is applied all the same.
     fn check_rule(&mut self, at: Located<'_, '_>, rule: KnownField) {
         let member = at.member;
         let is_null = member.node.value == JsonValue::Null;
 
-        if member.key != rule.name {
-            self.error(at, &describe_mistake(at, rule));
-        } else if member.is_blank {
+        if member.is_blank {
             self.error(
                 at,
                 "has no value; indent the lines that belong to it, or remove it",

@@ -35,7 +35,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "write `accessStrategy`",
     ),
     (
-        r#""AccessStrategy": {"@class": "PDefaultRegisteredServiceAccessStrategy"}"#,
+        r#"ACCESS}, "AccessStrategy": {"enabled": false}"#,
         "AccessStrategy",
         "write `accessStrategy`",
     ),
@@ -215,4 +215,17 @@ fn unsupported_mfa_provider_is_harmless_beside_a_supported_one() {
         report.warnings[0].message.starts_with("mfa-yubikey"),
         "{report:?}"
     );
+}
+
+#[test]
+fn rule_in_another_letter_case_is_applied_with_a_warning() {
+    for key in ["accessstrategy", "AccessStrategy", "accessStrategy "] {
+        let (service, report) = parse_with(&format!(
+            r#""{key}": {{"@class": "PDefaultRegisteredServiceAccessStrategy", "Enabled": false}}"#
+        ));
+
+        assert!(!service.unwrap().access.is_enabled(), "{key}");
+        assert_eq!(report.errors.len(), 0, "{report:?}");
+        assert_eq!(report.warnings.len(), 2, "{report:?}");
+    }
 }
