@@ -86,6 +86,27 @@ const DEFAULTS: &[ApereoDefault] = &[
              for oidc.access_token_life",
     },
     ApereoDefault {
+        property: "cas.authn.authentication-attribute-release.enabled",
+        scope: "",
+        settings: &[],
+        note: "Castor does not send clientIpAddress, serverIpAddress, userAgent or geoLocation, and \
+             sends the other authentication attributes only to CAS services",
+    },
+    ApereoDefault {
+        property: "cas.rest.*",
+        scope: "",
+        settings: &[],
+        note: "the REST protocol needs http.rest, and GET /v1/tickets reports only on sessions, not \
+             on service tickets",
+    },
+    ApereoDefault {
+        property: "cas.authn.oidc.discovery.claims",
+        scope: "cas.authn.oidc",
+        settings: &[],
+        note: "Apereo CAS puts only the listed claims into ID tokens; Castor sends all that a \
+             client's scopes and release policy select",
+    },
+    ApereoDefault {
         property: "cas.authn.mfa.core.provider-selection.provider-selection-enabled",
         scope: "cas.authn.mfa",
         settings: &[],

@@ -88,6 +88,7 @@ fn defaults_are_written_or_reported_unless_the_file_overrides_them() {
     assert_eq!(config.authn.ldap.0[0].warn_before, "30d");
     let report = render_text(&silent);
     assert!(report.contains("does not throttle") && report.contains("no referrals"));
+    assert!(report.contains("clientIpAddress") && report.contains("GET /v1/tickets"));
     assert!(!report.contains("attestation"), "{report}");
     let first = &render_json(&silent, "")["defaults"][0];
     assert_eq!(first["keys"][0], "web.cookie.pin_to_address");
