@@ -78,6 +78,7 @@ impl TestCluster {
         .unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
         let registry = Registry::new();
+        let voters = self.voters.iter().cloned().collect();
         let cluster = Cluster::start(ReplicationSettings {
             identity: Arc::new(NodeIdentity::from_pem(&pem, self.name, &node, now).unwrap()),
             node,
@@ -87,7 +88,7 @@ impl TestCluster {
             keyring: Arc::clone(keys.ring()),
             wire: VersionRange::capped(None),
             registry: registry.clone(),
-            tune: Box::new(|_| {}),
+            tune: Box::new(move |engine| engine.voters = voters),
         });
         let cluster = cluster.await.unwrap();
         self.seeds.push(cluster.advertise().to_string());

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_cluster::documents::LocalDocuments;
 use castor_config::ConfigSources;
+use castor_documents::{DocumentStore, SqliteDisk, StoreGap};
 use castor_node::app::assembly::Assembly;
 use castor_node::app::components::BaseComponents;
 use castor_node::app::routers::open_audit;
@@ -134,7 +136,7 @@ pub(crate) fn assemble_node(
         voter_file: None,
         handle,
         network,
-        stored: with_documents.then(|| documents::open(config, false, &clock, &metrics).unwrap()),
+        stored: with_documents.then(|| open_documents(config, &clock, &metrics)),
         audit: open_audit(preflight, &config.http.listen, &clock, &metrics).unwrap(),
         metrics,
         clock,
@@ -147,4 +149,25 @@ pub(crate) fn assemble_node(
         assembly.start_tasks(preflight);
     }
     assembly
+}
+
+/// Opens the store of a node whose cluster has been started before. The in-memory network carries
+/// no peer queries, so new nodes could never learn that their peers are empty too.
+fn open_documents(
+    config: &castor_config::Config,
+    clock: &Clock,
+    metrics: &Metrics,
+) -> LocalDocuments {
+    let disk = SqliteDisk::new(
+        &config.node.state_folder,
+        &config.cluster.name,
+        clock.wall_ms(),
+    );
+    let mut store = DocumentStore::open(Box::new(disk), |_| 1).unwrap();
+    if store.gap() == Some(&StoreGap::New) && store.write_error().is_none() {
+        store.complete(Vec::new()).unwrap();
+    }
+    drop(store);
+
+    documents::open(config, false, clock, metrics).unwrap()
 }
