@@ -330,6 +330,33 @@ fn rebuilt_cluster_keeps_users_out_until_the_whole_backup_is_restored() {
 }
 
 #[test]
+fn restore_on_one_waiting_node_starts_the_whole_cluster() {
+    let lost = ClusterDir::new();
+    assert_eq!(backup(&lost, &start_with_mfa(&lost), &["create"]).code, 0);
+
+    let cluster = ThreeNodes::new();
+    let nodes = [1, 2, 3].map(|number| {
+        cluster
+            .node(number, &[1, 2, 3])
+            .set("cluster.expect_documents=true")
+            .start()
+    });
+    for node in &nodes {
+        expect_waiting(node, "expected", "cluster.expect_documents");
+    }
+
+    let restored = backup(&lost, &nodes[0], &["restore", "--secrets"]);
+    assert!(
+        restored.code == 0 && restored.stderr.contains("check the MFA rules"),
+        "{restored:?}"
+    );
+    for node in &nodes {
+        node.wait_ready();
+        assert_eq!(submit_password(node), PasswordOutcome::CodePrompt);
+    }
+}
+
+#[test]
 fn loss_is_accepted_by_one_audited_command() {
     let dir = ClusterDir::new();
     drop(start_with_mfa(&dir));

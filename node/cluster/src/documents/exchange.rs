@@ -130,6 +130,10 @@ impl Documents {
             {
                 DocumentReply::Incomplete
             }
+            // Without the data keys, this node would veto every secret, also those of a restore.
+            DocumentQuery::Validate(_) if !self.is_complete() => {
+                DocumentReply::Validated(Ok(Vec::new()))
+            }
             DocumentQuery::Validate(changes) => {
                 let result = self.validate_locally(&changes).await;
                 DocumentReply::Validated(result.map_err(|error| error.to_string()))

@@ -107,6 +107,8 @@ impl Documents {
         } else {
             self.complete(DocumentSource::Backup, versions.clone())
                 .await?;
+            let warning = "changes since the backup are lost or undone: check the MFA rules and the service definitions";
+            notes.push(warning.to_owned());
             versions
         };
         let (stored_on, pending_on) = self.replicate(&written).await;
