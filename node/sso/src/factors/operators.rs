@@ -183,6 +183,8 @@ impl MfaManager {
             .collect();
         missing_ids.retain(|id| self.documents.versions().read().latest(id).is_none());
         self.documents.read_from_quorum(missing_ids).await?;
+        self.documents.require_intact_majority()?;
+
         for imported in users {
             let (_, stamp) = self.read::<MfaRecord>(&record_id(&imported.user))?;
             if stamp.is_some() {

@@ -125,7 +125,12 @@ impl MfaManager {
         self.documents
             .read_from_quorum(vec![record_id(user)])
             .await?;
-        Ok(self.load_record(user)?)
+
+        let record = self.load_record(user)?;
+        if record.factors().is_empty() {
+            self.documents.require_intact_majority()?;
+        }
+        Ok(record)
     }
 
     /// Counts the result of a passkey verification.
