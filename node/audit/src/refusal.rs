@@ -190,8 +190,8 @@ reasons! {
          services find URL` (or `--saml ENTITY-ID`), and add or correct a definition.",
     Closed = "closed":
         "The service is disabled, has expired, or does not allow this kind of request. An \
-         administrator should check its `accessStrategy`. If the definition is missing, `castor \
-         services list` shows whether its file was rejected.",
+         administrator should check its `accessStrategy`. A definition with an error also \
+         disables its service; `castor status` shows such errors.",
     AccessRefused = "access_refused":
         "The service's access rules do not allow this user. If the user should have access, correct \
          the account and have the user log in again. An administrator can test the rules with \

@@ -74,7 +74,9 @@ pub(super) fn check_files(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
             "{node} works without {} of its files or directories.",
             pluralize(info.skipped_files, "part", "parts")
         );
-        let remedy = format!("`castor status` on {node} shows each error with its file.");
+        let remedy = format!(
+            "`castor status` on {node} shows each error with its file or stored definition. A service whose definition has an error is disabled."
+        );
         finding("file-mistake", message, remedy)
     });
     CheckOutcome::from_findings(findings.collect())
