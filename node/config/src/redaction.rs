@@ -2,7 +2,7 @@
 //!
 //! It also handles malformed URLs, which a parser would refuse. It cannot recognize a secret in the path of a URL or in an SQL query.
 
-use castor_util::placeholder::{PlaceholderError, check_secret};
+use castor_util::placeholder::{PlaceholderError, check_fixed_secret, check_secret};
 use regex::{Captures, Regex};
 use toml::Value;
 
@@ -40,7 +40,9 @@ pub(crate) fn check_secrets(
     is_secret: bool,
 ) -> Result<(), PlaceholderError> {
     match value {
-        Value::String(text) if is_secret => check_secret(text),
+        // Castor accepts this token from others. It presents all other secrets itself.
+        Value::String(text) if key == "ops.token" => check_secret(text),
+        Value::String(text) if is_secret => check_fixed_secret(text),
         _ if is_public(key) => Ok(()),
         _ => check_embedded_secrets(value),
     }
@@ -163,7 +165,7 @@ fn check_url_secrets(url: &str) -> Result<(), PlaceholderError> {
     };
     if let Some((userinfo, _)) = rest.rsplit_once('@') {
         let (_, password) = userinfo.split_once(':').unwrap_or(("", userinfo));
-        check_secret(password)?;
+        check_fixed_secret(password)?;
     }
 
     let mut parameters = rest.split(PARAMETER_SEPARATORS).skip(1);
@@ -177,7 +179,7 @@ fn check_url_secrets(url: &str) -> Result<(), PlaceholderError> {
 /// Castor fills in some of the others itself, such as `{0}`.
 fn check_parameter(name: &str, value: &str) -> Result<(), PlaceholderError> {
     if value == REDACTED || is_secret_name(name) {
-        check_secret(value)
+        check_fixed_secret(value)
     } else {
         Ok(())
     }

@@ -339,12 +339,12 @@ fn masks_and_placeholders_are_not_secrets() {
         ("hook.secret = '${CASTOR_HOOK_KEY}'", "placeholder"),
         ("hook.url = 'https://hook.example.edu/?code=***'", "mask"),
         (
-            "authn.rest.url = 'https://a.example/?key=%KEY%'",
+            "authn.rest.url = 'https://a.example/?key=${KEY}'",
             "placeholder",
         ),
         ("outbound.proxy = 'http://castor:***@proxy:3128'", "mask"),
         (
-            "authn.sql = [{ url = 'mysql://a:$PW@db/a' }]",
+            "authn.sql = [{ url = 'mysql://a:${PW}@db/a' }]",
             "placeholder",
         ),
         ("authn.attributes = [{ url = '***' }]", "mask"),
@@ -362,6 +362,13 @@ fn masks_and_placeholders_are_not_secrets() {
     let set = format!("ops.token_file={}", file.path().display());
     let errors = load_with("", &[], &[&set]).unwrap_err();
     assert!(errors[0].contains("placeholder"), "{errors:?}");
+}
+
+#[test]
+fn proxy_password_may_resemble_a_variable() {
+    let text = "outbound.proxy = 'http://castor:$ummer_24@proxy:3128'";
+    let errors = load_with(text, &[], &[]).err().unwrap_or_default();
+    assert!(!errors.concat().contains("placeholder"), "{errors:?}");
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl HeaderUpstream {
         settings: &upstream::HeaderUpstreamConfig,
     ) -> Result<Self, ProviderSettingError> {
         let secret = read_secret("header.secret_file", &settings.secret_file)?;
+        // Castor accepts this secret from others, so the stricter check applies.
+        castor_util::placeholder::check_secret(&secret).map_err(|error| {
+            let path = settings.secret_file.clone();
+            ProviderSettingError::Placeholder("header.secret_file", path, error)
+        })?;
         if secret.len() < MIN_SECRET_CHARS {
             return Err(ProviderSettingError::ShortSecret(
                 settings.secret_file.clone(),

@@ -13,7 +13,7 @@ use castor_config::upstream::{CallbackUrlStyle, UpstreamConfig, UpstreamProtocol
 use castor_saml::metadata::LocalIdpMetadata;
 use castor_util::boxed;
 use castor_util::percent::encode;
-use castor_util::placeholder::check_secret;
+use castor_util::placeholder::check_fixed_secret;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -80,7 +80,7 @@ pub(crate) fn read_secret(
     let text = read_bounded(path)
         .map(Zeroizing::new)
         .map_err(|error| ProviderSettingError::Unreadable(setting, path.to_owned(), error))?;
-    check_secret(&text)
+    check_fixed_secret(&text)
         .map_err(|error| ProviderSettingError::Placeholder(setting, path.to_owned(), error))?;
 
     match text.trim() {

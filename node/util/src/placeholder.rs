@@ -18,8 +18,8 @@ pub enum PlaceholderError {
 }
 
 const MASK_CHARS: [char; 4] = ['*', '•', '●', '·'];
-/// What Castor and other programs print for a secret that is hidden or missing, in lowercase.
-const MASK_TEXTS: [&str; 13] = [
+/// What Castor and other programs print for a secret that is hidden, in lowercase.
+const MASK_TEXTS: [&str; 11] = [
     "(secret)",
     "(secret that cannot be decrypted)",
     "secret(***)",
@@ -29,18 +29,18 @@ const MASK_TEXTS: [&str; 13] = [
     "show the secret",
     "redacted",
     "[redacted]",
-    "none",
-    "null",
-    "undefined",
-    "unset",
+    "***redacted***",
+    "***removed***",
 ];
+/// What programs print for a value that is missing.
+const MISSING_TEXTS: [&str; 4] = ["none", "null", "undefined", "unset"];
 
-/// The delimiters of template languages, which may also appear inside a longer text.
-const EXPRESSION_DELIMITERS: [(&str, &str); 9] = [
-    ("${", "}"),
+/// The delimiters of the common template languages, which may also appear inside a longer text.
+const TEMPLATE_DELIMITERS: [(&str, &str); 2] = [("${", "}"), ("{{", "}}")];
+/// The delimiters of other languages.
+const EXPRESSION_DELIMITERS: [(&str, &str); 7] = [
     ("#{", "}"),
     ("%{", "}"),
-    ("{{", "}}"),
     ("{%", "%}"),
     ("<%", "%>"),
     ("$(", ")"),
@@ -78,17 +78,19 @@ const FILLER_WORDS: [&str; 10] = [
     "api", "client", "key", "me", "password", "salt", "secret", "this", "token", "with",
 ];
 
-/// Checks that a text is not a mask or an unfilled placeholder.
+/// Checks that a secret that Castor accepts from others does not look like a mask or an unfilled
+/// placeholder.
 ///
 /// # Errors
 ///
 /// The caller must not use the text as a secret.
 pub fn check_secret(text: &str) -> Result<(), PlaceholderError> {
-    let text = text.trim().trim_matches(['"', '\'']).trim();
+    check_fixed_secret(text)?;
+    let text = unquote(text);
 
-    if is_mask(text) {
+    if resembles_mask(text) {
         Err(PlaceholderError::Mask)
-    } else if has_expression(text)
+    } else if has_expression(text, &EXPRESSION_DELIMITERS)
         || is_delimited_name(text)
         || is_shell_variable(text)
         || is_instruction(text)
@@ -97,6 +99,28 @@ pub fn check_secret(text: &str) -> Result<(), PlaceholderError> {
     } else {
         Ok(())
     }
+}
+
+/// Checks a secret that the operator cannot simply replace: a credential that Castor presents to
+/// another server, or a salt. Only unmistakable masks and templates are refused.
+///
+/// # Errors
+///
+/// The caller must not use the text as a secret.
+pub fn check_fixed_secret(text: &str) -> Result<(), PlaceholderError> {
+    let text = unquote(text);
+
+    if is_mask(text) {
+        Err(PlaceholderError::Mask)
+    } else if has_expression(text, &TEMPLATE_DELIMITERS) || has_environment_variable(text) {
+        Err(PlaceholderError::Unfilled)
+    } else {
+        Ok(())
+    }
+}
+
+fn unquote(text: &str) -> &str {
+    text.trim().trim_matches(['"', '\'']).trim()
 }
 
 fn is_mask(text: &str) -> bool {
@@ -113,11 +137,28 @@ fn is_mask(text: &str) -> bool {
             .any(|mask| mask.eq_ignore_ascii_case(text))
 }
 
+/// Recognizes `****abcd`, `xxxxxxxx` and `null`.
+fn resembles_mask(text: &str) -> bool {
+    let is_crossed_out = text.len() >= 3 && text.chars().all(|c| matches!(c, 'x' | 'X'));
+    let is_missing = MISSING_TEXTS
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(text));
+
+    text.starts_with("***") || is_crossed_out || is_missing
+}
+
+/// Finds `${UPPER_NAME}` next to any text. A shorter name may occur in a random text by chance.
+fn has_environment_variable(text: &str) -> bool {
+    let expressions = text.split("${").skip(1);
+    let mut names = expressions.filter_map(|rest| Some(rest.split_once('}')?.0));
+    names.any(|name| name.len() >= 3 && is_uppercase_identifier(name))
+}
+
 /// Finds `${NAME}`, `{{ name }}` and similar expressions, alone or next to ordinary text.
-fn has_expression(text: &str) -> bool {
+fn has_expression(text: &str, delimiters: &[(&str, &str)]) -> bool {
     let is_ordinary = |text: &str| consists_of(text, "-_.:/ #${}");
 
-    EXPRESSION_DELIMITERS.iter().any(|(open, close)| {
+    delimiters.iter().any(|(open, close)| {
         let Some((before, rest)) = text.split_once(open) else {
             return false;
         };
@@ -130,7 +171,7 @@ fn has_expression(text: &str) -> bool {
         has_keyword(inside)
             || is_spring_lookup
             || inside.contains(' ')
-            || (is_whole && consists_of(inside, "-_.:/?|#'\"()[]"))
+            || (is_whole && consists_of(inside, "-_.:/?|=#'\"()[]"))
             || (is_name(inside) && is_ordinary(before) && is_ordinary(after))
     })
 }
@@ -143,37 +184,56 @@ fn is_delimited_name(text: &str) -> bool {
     })
 }
 
-/// Recognizes `$NAME`. A lowercase word such as `$uperman` is more likely a password.
+/// Recognizes `$NAME`. `$uperman` and `$uperSecret1` are more likely passwords.
 fn is_shell_variable(text: &str) -> bool {
     let Some(name) = text.strip_prefix('$') else {
         return false;
     };
     let name = name.strip_prefix("env:").unwrap_or(name);
     let is_word = name.len() > 3 && !name.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_camel_case =
+        name.starts_with(char::is_lowercase) && name.chars().all(char::is_alphabetic);
 
-    consists_of(name, "_") && is_name(name) && (!is_word || name.contains('_') || has_keyword(name))
+    consists_of(name, "_")
+        && is_name(name)
+        && (is_single_case(name) || is_camel_case)
+        && (!is_word || name.contains('_') || has_keyword(name))
 }
 
-/// Recognizes `changeme`, `your-secret-here` and `CLIENT-SECRET`.
+/// Recognizes `your-secret-here` and `CLIENT-SECRET`. A single word such as `changeme` is only a
+/// weak secret.
 fn is_instruction(text: &str) -> bool {
     let lowercase = text.to_ascii_lowercase();
     let words: Vec<&str> = lowercase.split(['-', '_', ' ']).collect();
     let is_instructing = |word: &&str| INSTRUCTION_WORDS.contains(word);
-    let is_uppercase_name = words.len() > 1 && !text.contains(char::is_lowercase);
+    let is_uppercase_name = !text.contains(char::is_lowercase);
 
-    words
-        .iter()
-        .all(|word| is_instructing(word) || FILLER_WORDS.contains(word))
+    words.len() > 1
+        && words
+            .iter()
+            .all(|word| is_instructing(word) || FILLER_WORDS.contains(word))
         && (is_uppercase_name || words.iter().any(is_instructing))
 }
 
 /// Returns whether a text reads like the name of a variable. Random text mixes uppercase and
 /// lowercase, or has many digits.
 fn is_name(text: &str) -> bool {
-    let is_single_case = text.contains(char::is_lowercase) != text.contains(char::is_uppercase);
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
+    let is_constant = text.contains('_') && is_uppercase_identifier(text);
 
-    consists_of(text, "-_.:/ ") && (has_keyword(text) || (is_single_case && digits <= 2))
+    consists_of(text, "-_.:/ ")
+        && (has_keyword(text) || is_constant || (is_single_case(text) && digits <= 2))
+}
+
+fn is_single_case(text: &str) -> bool {
+    text.contains(char::is_lowercase) != text.contains(char::is_uppercase)
+}
+
+fn is_uppercase_identifier(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_uppercase())
+        && text
+            .chars()
+            .all(|c| matches!(c, 'A'..='Z' | '0'..='9' | '_'))
 }
 
 fn has_keyword(text: &str) -> bool {
@@ -206,6 +266,11 @@ mod tests {
             "none: it must use PKCE with S256",
             "[REDACTED]",
             "null",
+            "***REDACTED***",
+            "***REMOVED***",
+            "****abcd",
+            "xxxxxxxxxxxxxxxx",
+            "XXXX",
         ] {
             assert_eq!(check_secret(text), Err(PlaceholderError::Mask), "{text}");
         }
@@ -226,7 +291,7 @@ mod tests {
             ${USER}:${PASS} a${#env['X']} #{x} #{WIKI}# %{wiki} {{x}} {{.Values.oidc.wiki}} ((wiki)) \
             %(wiki)s <secret> <<WIKI>> <clientSecret> %X% %%WIKI_2%% $X $x $WIKI $wiki_pw $clientSecret \
             $env:WIKI __X__ __wiki.secret__ @WIKI@ {client_secret} [[wiki]] '$X' CLIENT-SECRET \
-            changeme CHANGE_ME your-secret-here";
+            CHANGE_ME your-secret-here $APP_KEY_2024 %WIKI_PW_2024% <%=x%> ${CLIENT_ID}@x";
 
         for text in spaced.into_iter().chain(compact.split(' ')) {
             let result = check_secret(text);
@@ -240,7 +305,11 @@ mod tests {
             "secret",
             "client-secret",
             "correct horse battery staple",
+            "changeme",
             "$uperman",
+            "$uperSecret1",
+            "$Password123",
+            "$ecretSalt_Passw0rd2019",
             "$S3CR3T",
             "$k3Jd9sLq0PzW7xTb",
             "$2y$10$N9qo8uLOickgx2ZMRZoMye",
@@ -253,6 +322,29 @@ mod tests {
             "*r7Gk***2LpQ9zXw*",
         ] {
             assert_eq!(check_secret(text), Ok(()), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_fixed_secret_is_refused_only_if_it_is_unmistakable() {
+        for text in [
+            "$uperSecret1",
+            "$ummer_24",
+            "@dmin@",
+            "change-me",
+            "null",
+            "***x7",
+            "xxxx",
+        ] {
+            assert_eq!(check_fixed_secret(text), Ok(()), "{text}");
+        }
+        for text in ["***", "*****\n", "(secret)", "***REMOVED***"] {
+            let result = check_fixed_secret(text);
+            assert_eq!(result, Err(PlaceholderError::Mask), "{text}");
+        }
+        for text in ["${x}", "{{ ldap_password }}\n", "${LDAP_USER}@x"] {
+            let result = check_fixed_secret(text);
+            assert_eq!(result, Err(PlaceholderError::Unfilled), "{text}");
         }
     }
 

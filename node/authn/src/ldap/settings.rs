@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use castor_ldap::{GroupSearch, Scope, SearchAccount, UserSearch, filter};
-use castor_util::placeholder::check_secret;
+use castor_util::placeholder::check_fixed_secret;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
 
@@ -80,7 +80,7 @@ pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, Passw
     if password.is_empty() {
         return Err(PasswordFileError::Empty(path.to_owned()));
     }
-    check_secret(password)
+    check_fixed_secret(password)
         .map_err(|error| PasswordFileError::Placeholder(path.to_owned(), error))?;
     Ok(Zeroizing::new(password.to_owned()))
 }
@@ -112,6 +112,14 @@ mod tests {
 
         let result = read_password_file(file.path());
         assert!(matches!(result, Err(PasswordFileError::Placeholder(..))));
+    }
+
+    #[test]
+    fn password_that_resembles_a_variable_is_accepted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "$ummer_24\n").unwrap();
+
+        assert_eq!(*read_password_file(file.path()).unwrap(), "$ummer_24");
     }
 
     #[test]

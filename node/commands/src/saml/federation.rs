@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use castor_saml::keys::Certificate;
-use castor_util::placeholder::check_secret;
+use castor_util::placeholder::check_fixed_secret;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -279,7 +279,7 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
     if salt.contains('\n') || salt.contains("idp.persistentId") {
         bail!("this file must contain only the salt: the value of idp.persistentId.salt");
     }
-    if let Err(error) = check_secret(salt) {
+    if let Err(error) = check_fixed_secret(salt) {
         bail!("this file {error}");
     }
     if let Some(invisible) = text::find_invisible(salt) {

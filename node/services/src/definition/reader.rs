@@ -284,7 +284,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     /// Reads `salt` verbatim, because existing identifiers may depend on every character.
     pub(super) fn salt(&mut self) -> String {
         let salt = self.required_text("salt", 1024).unwrap_or_default();
-        if let Err(error) = castor_util::placeholder::check_secret(&salt) {
+        if let Err(error) = castor_util::placeholder::check_fixed_secret(&salt) {
             self.error_at("salt", &error.to_string());
         } else if let Some(invisible) = castor_util::text::find_invisible(&salt) {
             let message = format!(

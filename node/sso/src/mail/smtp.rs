@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_util::addresses;
-use castor_util::placeholder::{PlaceholderError, check_secret};
+use castor_util::placeholder::{PlaceholderError, check_fixed_secret};
 use lettre::Message;
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
@@ -274,7 +274,7 @@ fn load_parameters(
         let password = read_bounded(file).map(Zeroizing::new);
         let password =
             password.map_err(|error| SmtpSetupError::PasswordFile(file.clone(), error))?;
-        check_secret(&password)
+        check_fixed_secret(&password)
             .map_err(|error| SmtpSetupError::Placeholder(file.clone(), error))?;
         let password = password.trim_end_matches(['\n', '\r']).to_owned();
         Ok::<_, SmtpSetupError>(Credentials::new(user.clone(), password))

@@ -123,7 +123,7 @@ fn replace_token(file: &str) -> Option<String> {
     let ops = table.get_ref().get("ops")?.get_ref().as_table()?;
     let token = ops.get("token")?;
     let (secret, location) = (token.get_ref().as_str()?, token.span());
-    let other = format!("\"{}\"", "x".repeat(secret.len()));
+    let other = format!("\"{}\"", "k".repeat(secret.len()));
     (!file.get(location.clone())?.contains('\n')).then(|| {
         format!(
             "{}{other}{}",
