@@ -152,6 +152,21 @@ fn own_edits_need_no_confirmation() {
 }
 
 #[test]
+fn file_with_a_stored_version_can_be_imported_repeatedly() {
+    let cli = OperatorCli::start();
+    cli.put(&client(&json!({})));
+    let fetched: Value = serde_json::from_str(&cli.run_ok(&["services", "get", "7001"])).unwrap();
+
+    for description in ["first", "second"] {
+        let changes =
+            json!({ "storedVersion": fetched["storedVersion"], "description": description });
+        let output = import(&cli, &changes, &[]);
+        assert_eq!(output.code, 0, "{output:?}");
+        assert!(!output.stderr.contains("since you fetched"), "{output:?}");
+    }
+}
+
+#[test]
 fn outdated_settings_do_not_undo_a_restriction() {
     let cli = OperatorCli::start();
     let file = cli.dir.path_string("settings.json");

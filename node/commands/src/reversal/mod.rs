@@ -4,6 +4,8 @@
 //! import would add or remove is traced to the version that last changed it. The import may reverse
 //! that change only if the operator made it, from the same file or folder.
 
+#[cfg(test)]
+mod tests;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,17 +30,11 @@ impl ImportSource {
         Some(Self(path.components().collect()))
     }
 
-    /// Returns the only file, or the folder that has all of them.
-    pub(crate) fn common_to(files: &[PathBuf]) -> Option<Self> {
-        let sources: Option<Vec<Self>> = files.iter().map(|file| Self::new(file)).collect();
-        match sources?.as_slice() {
-            [] => None,
-            [only] => Some(only.clone()),
-            [first, others @ ..] => {
-                let folder = first.0.parent()?;
-                let is_common = others.iter().all(|other| other.0.parent() == Some(folder));
-                is_common.then(|| Self(folder.to_owned()))
-            }
+    /// Returns `None` for several files. Their folder would also match files that were not read.
+    pub(crate) fn from_files(files: &[PathBuf]) -> Option<Self> {
+        match files {
+            [only] => Self::new(only),
+            _ => None,
         }
     }
 
@@ -46,16 +42,19 @@ impl ImportSource {
         sanitize(&self.0.to_string_lossy())
     }
 
-    /// Returns whether this Unix account stored a version from this file, or from its folder.
+    /// Returns whether this Unix account stored a version from this file, or by importing a folder
+    /// that has it.
     fn is_origin_of(&self, version: &DocumentVersionInfo) -> bool {
-        let Some((actor, source)) = version.author.split_once(SOURCE_SEPARATOR) else {
-            return false;
-        };
-        let uid = actor.strip_prefix("uid ");
-        let uid = uid.and_then(|rest| rest.split([' ', ',']).next()?.parse().ok());
-        uid == Some(rustix::process::geteuid().as_raw())
-            && Path::new(&self.to_text()).starts_with(source)
+        let parts = version.author.split_once(SOURCE_SEPARATOR);
+        is_by_this_account(version)
+            && parts.is_some_and(|(_, source)| Path::new(&self.to_text()).starts_with(source))
     }
+}
+
+fn is_by_this_account(version: &DocumentVersionInfo) -> bool {
+    let uid = version.author.strip_prefix("uid ");
+    let uid = uid.and_then(|rest| rest.split([' ', ',']).next()?.parse().ok());
+    uid == Some(rustix::process::geteuid().as_raw())
 }
 
 /// A document that an import would change.
@@ -73,14 +72,55 @@ pub(crate) struct ImportedDocument<'a> {
 struct Revision<'a> {
     version: &'a DocumentVersionInfo,
     values: AccessValues,
-    /// Whether the operator has made or seen this version.
-    is_known: bool,
+    origin: Origin,
+}
+
+/// How a version relates to the operator who imports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// The operator has seen the version, or made it from the same path.
+    Known,
+    /// The same account made it before any version had a source. Older releases record no source, so
+    /// it may be an earlier run of the same import.
+    Unrecorded,
+    Foreign,
+}
+
+impl Origin {
+    /// Returns whether the operator must confirm adding or removing `value`.
+    fn protects(self, value: &AccessValue, is_added: bool) -> bool {
+        match self {
+            Self::Known => false,
+            Self::Unrecorded if is_added => value.is_credential(),
+            Self::Unrecorded => value.disables,
+            Self::Foreign => true,
+        }
+    }
 }
 
 impl ImportedDocument<'_> {
+    /// Returns the version that the operator has fetched, or a later one from the same path, because
+    /// storing a file does not update the version that it names.
+    pub(crate) fn find_base<'h>(
+        &self,
+        history: &'h [FetchedVersion],
+    ) -> Option<&'h FetchedVersion> {
+        let is_fetched = |item: &FetchedVersion| Some(item.version.as_str()) == self.base_version;
+        let fetched = history.iter().find(|item| is_fetched(item))?;
+
+        let mut later = history.iter().take_while(|item| !is_fetched(item));
+        let own = later.find(|item| self.file.is_some_and(|file| file.is_origin_of(item)));
+        Some(own.unwrap_or(fetched))
+    }
+
     /// Returns a line for each version whose changes the import would undo. `history` begins with the
     /// latest version.
     pub(crate) fn find_reversals(&self, history: &[FetchedVersion]) -> Vec<String> {
+        let history: Vec<&DocumentVersionInfo> = history.iter().map(|version| &**version).collect();
+        self.find_reversals_in(&history)
+    }
+
+    fn find_reversals_in(&self, history: &[&DocumentVersionInfo]) -> Vec<String> {
         let name = format!(
             "{} {}",
             self.kind.singular,
@@ -104,10 +144,10 @@ impl ImportedDocument<'_> {
         let is_pruned = history.len() >= versions_kept(SERVICE);
 
         let mut reversed: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-        for value in current.values.symmetric_difference(&imported) {
+        for value in current.values.all.symmetric_difference(&imported.all) {
             if !is_harmless(value, &imported, &revisions)
                 && let Some(change) = find_last_change(value, &revisions, is_pruned)
-                && !change.is_known
+                && change.origin.protects(value, imported.contains(value))
             {
                 let version = change.version;
                 let fields = reversed.entry((&version.created_at, &version.author));
@@ -124,17 +164,30 @@ impl ImportedDocument<'_> {
         lines.collect()
     }
 
-    fn list_revisions<'a>(&self, history: &'a [FetchedVersion]) -> Vec<Revision<'a>> {
+    fn list_revisions<'a>(&self, history: &[&'a DocumentVersionInfo]) -> Vec<Revision<'a>> {
+        let oldest_with_source = history
+            .iter()
+            .rposition(|version| version.author.contains(SOURCE_SEPARATOR));
+
         let mut is_seen = false;
         let mut revisions = Vec::new();
-        for version in history {
+        for (index, &version) in history.iter().enumerate() {
             is_seen |= Some(version.version.as_str()) == self.base_version;
+            let predates_sources = oldest_with_source.is_none_or(|oldest| index > oldest);
+            let origin = if is_seen || self.file.is_some_and(|file| file.is_origin_of(version)) {
+                Origin::Known
+            } else if predates_sources && is_by_this_account(version) {
+                Origin::Unrecorded
+            } else {
+                Origin::Foreign
+            };
+
             // A definition that is restored after its deletion has not changed any value.
             if version.content.is_some() || !self.kind.has_fields {
                 revisions.push(Revision {
                     version,
                     values: self.read_values(version.content.as_deref()),
-                    is_known: is_seen || self.file.is_some_and(|file| file.is_origin_of(version)),
+                    origin,
                 });
             }
         }
@@ -143,7 +196,7 @@ impl ImportedDocument<'_> {
 
     fn read_values(&self, content: Option<&str>) -> AccessValues {
         match content {
-            None => AccessValues::new(),
+            None => AccessValues::default(),
             Some(text) if self.kind.has_fields => values::from_definition(text),
             Some(text) => values::from_setting(self.key, text),
         }
@@ -152,11 +205,18 @@ impl ImportedDocument<'_> {
 
 /// Returns whether adding or removing `value` is clearly not the result of an outdated file.
 fn is_harmless(value: &AccessValue, imported: &AccessValues, revisions: &[Revision<'_>]) -> bool {
-    let in_same_field = |other: &&AccessValue| other.path == value.path;
     if imported.contains(value) {
-        // The import brings back a restriction that is gone.
-        let mut current = revisions.iter().take(1).flat_map(|current| &current.values);
-        return value.is_restriction && !current.any(|other| in_same_field(&other));
+        return value.is_restriction;
+    }
+
+    // A new member of a list does not replace another member, except when a secret is rotated.
+    let is_list = |values: &AccessValues| values.list_paths.contains(&value.path);
+    let is_member = is_list(imported)
+        || revisions
+            .first()
+            .is_some_and(|current| is_list(&current.values));
+    if value.disables || (is_member && !value.is_credential()) {
+        return false;
     }
 
     // The import replaces the value by one that no version has had.
@@ -165,7 +225,10 @@ fn is_harmless(value: &AccessValue, imported: &AccessValues, revisions: &[Revisi
             .iter()
             .all(|revision| !revision.values.contains(other))
     };
-    !value.disables && imported.iter().filter(in_same_field).any(is_new)
+    imported
+        .all
+        .iter()
+        .any(|other| other.path == value.path && is_new(other))
 }
 
 /// Returns the latest revision that added or removed `value`.
@@ -182,6 +245,9 @@ fn find_last_change<'a>(
     }
 
     // The change may be older than the history, and then older than the operator's last import.
-    let may_be_pruned = is_pruned && !revisions.iter().any(|revision| revision.is_known);
+    let may_be_pruned = is_pruned
+        && revisions
+            .iter()
+            .all(|revision| revision.origin == Origin::Foreign);
     revisions.last().filter(|_| value.disables || may_be_pruned)
 }

@@ -1,4 +1,4 @@
-//! Reduces a definition or a setting to the values that decide who gets access, and to what.
+//! Reduces a definition or a setting to the values that can affect who gets access, and to what.
 
 use std::collections::BTreeSet;
 
@@ -9,32 +9,24 @@ use castor_services::json as source;
 
 const ACCESS_STRATEGY: &str = "accessStrategy";
 const CLIENT_SECRET: &str = "clientSecret";
+const JWKS: &str = "jwks";
 
-/// The fields of a definition that restrict nothing if they are absent.
-const RESTRICTING_FIELDS: [&str; 5] = [
-    ACCESS_STRATEGY,
-    "authenticationPolicy",
-    "expirationPolicy",
-    "multifactorPolicy",
-    "singleSignOnParticipationPolicy",
-];
+/// The fields that have rules of their own, and are therefore recognized in any spelling.
+const SPECIAL_FIELDS: [&str; 4] = [ACCESS_STRATEGY, CLIENT_SECRET, "clientSecrets", JWKS];
 
-/// The fields of a definition that hold credentials, or say what a service may do and receive.
-const GRANTING_FIELDS: [&str; 14] = [
-    "attributeReleasePolicy",
-    "audience",
-    CLIENT_SECRET,
-    "clientSecrets",
-    "jwks",
-    "matchingStrategy",
-    "metadata",
-    "metadataLocation",
-    "proxyPolicy",
-    "scopes",
-    "serviceId",
-    "supportedGrantTypes",
-    "tokenEndpointAuthenticationMethod",
-    "usernameAttributeProvider",
+/// The fields of a definition that only identify or describe it. All other fields are tracked.
+const COSMETIC_FIELDS: [&str; 11] = [
+    "contacts",
+    "description",
+    "friendlyName",
+    "id",
+    "informationUrl",
+    "logo",
+    "name",
+    "privacyUrl",
+    "storedVersion",
+    "tags",
+    "theme",
 ];
 
 /// The beginnings of the names of the settings that decide about access.
@@ -60,13 +52,53 @@ pub(super) struct AccessValue {
     text: String,
     /// The name of the field in messages.
     pub(super) field: String,
-    /// Whether there is no restriction without a value at this path.
+    /// Whether adding the value can only restrict access.
     pub(super) is_restriction: bool,
     /// Whether the value switches something off.
     pub(super) disables: bool,
 }
 
-pub(super) type AccessValues = BTreeSet<AccessValue>;
+impl AccessValue {
+    /// Returns whether the value is a client secret or part of a client's key.
+    pub(super) fn is_credential(&self) -> bool {
+        self.path == CLIENT_SECRET || self.field == JWKS
+    }
+}
+
+/// The values of one version of a document.
+#[derive(Default)]
+pub(super) struct AccessValues {
+    pub(super) all: BTreeSet<AccessValue>,
+    /// The paths whose values are members of a list.
+    pub(super) list_paths: BTreeSet<String>,
+}
+
+/// A scalar of a document.
+struct Leaf {
+    path: String,
+    text: String,
+    is_in_list: bool,
+}
+
+impl AccessValues {
+    fn from_leaves(
+        leaves: Vec<Leaf>,
+        to_value: impl Fn(String, String) -> Option<AccessValue>,
+    ) -> Self {
+        let mut values = Self::default();
+        for leaf in leaves {
+            if leaf.is_in_list {
+                values.list_paths.insert(leaf.path.clone());
+            }
+            values.all.extend(to_value(leaf.path, leaf.text));
+        }
+        values
+    }
+
+    pub(super) fn contains(&self, value: &AccessValue) -> bool {
+        self.all.contains(value)
+    }
+}
 
 pub(super) fn from_definition(text: &str) -> AccessValues {
     let document = source::parse(text).map(|node| to_json_with_secrets(&node));
@@ -74,36 +106,36 @@ pub(super) fn from_definition(text: &str) -> AccessValues {
 
     let mut leaves = Vec::new();
     for (name, value) in document.as_object().into_iter().flatten() {
-        let mut known = RESTRICTING_FIELDS.iter().chain(&GRANTING_FIELDS);
-        if let Some(field) = known.find(|field| field.eq_ignore_ascii_case(name.trim())) {
-            collect_leaves(field, value, &mut leaves);
+        let name = name.trim();
+        let is_named = |field: &&str| field.eq_ignore_ascii_case(name);
+        if !COSMETIC_FIELDS.iter().any(is_named) {
+            let field = SPECIAL_FIELDS.into_iter().find(is_named).unwrap_or(name);
+            collect_leaves(field, value, false, &mut leaves);
         }
     }
-    leaves
-        .into_iter()
-        .filter_map(|(path, text)| to_definition_value(path, text))
-        .collect()
+    AccessValues::from_leaves(leaves, to_definition_value)
 }
 
 /// `text` is the value in TOML.
 pub(super) fn from_setting(key: &str, text: &str) -> AccessValues {
     let name = castor_config::display_name(key);
     if !ACCESS_SETTINGS.iter().any(|start| name.starts_with(start)) {
-        return AccessValues::new();
+        return AccessValues::default();
     }
 
     let table: Value = toml::from_str(&format!("value = {text}")).unwrap_or_default();
     let mut leaves = Vec::new();
-    collect_leaves(name, &table["value"], &mut leaves);
+    collect_leaves(name, &table["value"], false, &mut leaves);
 
-    let values = leaves.into_iter().map(|(path, text)| AccessValue {
-        field: name.to_owned(),
-        is_restriction: false,
-        disables: text == "false",
-        path,
-        text,
-    });
-    values.collect()
+    AccessValues::from_leaves(leaves, |path, text| {
+        Some(AccessValue {
+            field: name.to_owned(),
+            is_restriction: false,
+            disables: text == "false",
+            path,
+            text,
+        })
+    })
 }
 
 /// Returns `None` for a value that an editor may add without changing the meaning.
@@ -132,38 +164,44 @@ fn to_definition_value(path: String, text: String) -> Option<AccessValue> {
         } else {
             top.to_owned()
         },
-        is_restriction: RESTRICTING_FIELDS.contains(&top),
+        is_restriction: is_switch && text == "false",
         disables: path == "accessStrategy.enabled",
         path,
         text,
     })
 }
 
-/// Adds the path and the text of each scalar, except for the types of Java collections.
-fn collect_leaves(path: &str, value: &Value, leaves: &mut Vec<(String, String)>) {
+/// Adds each scalar, except for the types of Java collections.
+fn collect_leaves(path: &str, value: &Value, is_in_list: bool, leaves: &mut Vec<Leaf>) {
     let is_collection = |class: &Value| {
         class
             .as_str()
             .is_some_and(|class| class.starts_with("java.util."))
     };
+    let to_leaf = |text: String| Leaf {
+        path: path.to_owned(),
+        text,
+        is_in_list,
+    };
+
     match value {
         Value::Null => {}
         Value::Array(items) => match items.as_slice() {
             [class, list @ Value::Array(_)] if is_collection(class) => {
-                collect_leaves(path, list, leaves)
+                collect_leaves(path, list, true, leaves)
             }
             items => items
                 .iter()
-                .for_each(|item| collect_leaves(path, item, leaves)),
+                .for_each(|item| collect_leaves(path, item, true, leaves)),
         },
         Value::Object(members) => {
             for (name, member) in members {
                 if name != "@class" || !is_collection(member) {
-                    collect_leaves(&format!("{path}.{name}"), member, leaves);
+                    collect_leaves(&format!("{path}.{name}"), member, is_in_list, leaves);
                 }
             }
         }
-        Value::String(text) => leaves.push((path.to_owned(), text.clone())),
-        Value::Bool(_) | Value::Number(_) => leaves.push((path.to_owned(), value.to_string())),
+        Value::String(text) => leaves.push(to_leaf(text.clone())),
+        Value::Bool(_) | Value::Number(_) => leaves.push(to_leaf(value.to_string())),
     }
 }

@@ -159,7 +159,7 @@ pub(super) fn put(args: &PutServiceArgs) -> CommandResult {
     let plan = plan_changes(&client, definitions?, 2)?;
 
     preview::confirm_import(&plan.warnings, args.yes)?;
-    let source = ImportSource::common_to(&args.files);
+    let source = ImportSource::from_files(&args.files);
     documents::apply_changes(&client, SERVICES, &plan.changes, source.as_ref(), args.json)
 }
 
@@ -279,9 +279,7 @@ fn add_warnings(
     warnings: &mut ImportWarnings,
 ) -> anyhow::Result<()> {
     let history = documents::fetch_history(client, SERVICES, imported.key)?;
-    let base = history
-        .iter()
-        .find(|item| Some(item.version.as_str()) == imported.base_version);
+    let base = imported.find_base(&history);
 
     let lost_update = match history.first().zip(base) {
         Some((latest, base)) => find_lost_update(diff, latest, base),
