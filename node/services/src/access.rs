@@ -175,6 +175,14 @@ impl AccessStrategy {
         }
     }
 
+    /// Returns the rules in the `requiredAttributes` of all members.
+    pub(crate) fn required_rules(&self) -> Vec<&AttributeRule> {
+        match self {
+            Self::Rules(rules) => rules.required.iter().collect(),
+            Self::Chain { members, .. } => members.iter().flat_map(Self::required_rules).collect(),
+        }
+    }
+
     fn attribute_rules_mut(&mut self) -> Vec<&mut AttributeRule> {
         match self {
             Self::Rules(rules) => rules

@@ -129,6 +129,16 @@ impl HandlerPolicy {
     }
 }
 
+/// Returns whether an excluded name matches a source in every configuration.
+pub(crate) fn is_always_excludable(name: &str) -> bool {
+    let mut built_in = APEREO_NAMES
+        .iter()
+        .filter(|(_, kind, _)| matches!(kind, SourceKind::File | SourceKind::Upstream));
+    built_in.any(|(class, _, handler)| {
+        class.eq_ignore_ascii_case(name) || handler.eq_ignore_ascii_case(name)
+    })
+}
+
 impl AccountSources {
     pub(crate) fn new(authn: &AuthnConfig) -> Self {
         let source = |handler: &str, alias: Option<&String>, kind| AccountSource {
@@ -163,9 +173,8 @@ impl AccountSources {
     /// Returns the handlers that a name in a definition stands for.
     ///
     /// In Apereo CAS, only a handler without a name of its own has the name of its class. Castor
-    /// cannot tell which source that was, so it errs on the side of denial: an excluded class
-    /// stands for all sources of its kind, and a required class only for the sole source of its
-    /// kind, or for those with a default name.
+    /// errs on the side of denial: an excluded class stands for all sources of its kind, and a
+    /// required class only for those that have no name of their own.
     pub(crate) fn resolve<'a>(
         &'a self,
         name: &'a str,
@@ -176,13 +185,12 @@ impl AccountSources {
             .find(|(class, ..)| class.eq_ignore_ascii_case(name));
         let has_class = move |source: &AccountSource| {
             class.is_some_and(|(_, kind, default_name)| {
+                let is_sole = || self.0.iter().filter(|other| other.kind == *kind).count() == 1;
                 source.kind == *kind
                     && (list == HandlerList::Excluded
                         || source
-                            .handler
-                            .trim_end_matches(|c: char| c.is_ascii_digit())
-                            == *default_name
-                        || self.0.iter().filter(|other| other.kind == *kind).count() == 1)
+                            .default_name()
+                            .is_some_and(|own| own == *default_name || is_sole()))
             })
         };
 
@@ -208,6 +216,14 @@ impl AccountSources {
 }
 
 impl AccountSource {
+    /// Returns the default name without its number, or `None` if the source has a name of its own.
+    fn default_name(&self) -> Option<&str> {
+        let name = self.handler.trim_end_matches(|c: char| c.is_ascii_digit());
+        let mut defaults = APEREO_NAMES.iter();
+        let is_default = defaults.any(|(_, kind, default)| *kind == self.kind && *default == name);
+        (is_default && self.alias.is_none()).then_some(name)
+    }
+
     fn has_name(&self, name: &str) -> bool {
         let mut names = self.alias.iter().chain([&self.handler]);
         names.any(|own| own.eq_ignore_ascii_case(name))

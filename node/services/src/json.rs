@@ -64,6 +64,9 @@ pub struct JsonMember {
     pub is_duplicate: bool,
     /// Whether nothing follows the key. YAML allows that, and reads it as `null`.
     pub is_blank: bool,
+    /// Whether the value is a YAML list with a dash that is indented too far. YAML joins such an item
+    /// to the previous one, and neither matches anything.
+    pub has_joined_items: bool,
 }
 
 impl JsonValue {
@@ -257,6 +260,7 @@ impl<'a> HjsonParser<'a> {
                 node,
                 is_duplicate,
                 is_blank: false,
+                has_joined_items: false,
             });
             self.parse_separator('}', '{', open_line)?;
         }

@@ -3,13 +3,15 @@
 //! The console, `castor doctor` and `castor services` all report these warnings. They never keep a
 //! definition from loading, and a reload does not log them.
 
+use super::access::AttributeRule;
 use super::base_url::parse_literal;
 use super::definition::{
     DefinitionDiagnostic, DefinitionStatus, RegisteredService, ServiceProtocol,
 };
 use super::oidc::{OFFLINE_ACCESS, OidcClientSettings};
-use super::release::AttributeSelection;
+use super::release::{AttributeSelection, ReleasePolicy};
 
+const ACCESS_STRATEGY: &str = "accessStrategy";
 const SERVICE_ID: &str = "serviceId";
 const RELEASE_POLICY: &str = "attributeReleasePolicy";
 
@@ -55,7 +57,69 @@ pub fn find_warnings(service: &RegisteredService) -> Vec<DefinitionDiagnostic> {
                     `OidcScopeFreeAttributeReleasePolicy`";
         warnings.push(to_warning(RELEASE_POLICY, text));
     }
+
+    let required = service.access.required_rules().into_iter();
+    let widened = required.filter_map(|rule| check_required_rule(service, rule));
+    let rules = service.access.attribute_rules().into_iter();
+    let limited = rules.filter_map(check_computed_rule);
+    warnings.extend(
+        widened
+            .chain(limited)
+            .map(|text| to_warning(ACCESS_STRATEGY, &text)),
+    );
     warnings
+}
+
+/// Finds a required attribute that the release policy can supply to users who do not have it.
+fn check_required_rule(service: &RegisteredService, rule: &AttributeRule) -> Option<String> {
+    let derived = rule.derived.as_ref()?;
+    let name = &rule.attribute;
+    let is_match = |value: &String| {
+        rule.patterns
+            .iter()
+            .any(|pattern| pattern.matches(value) == Ok(true))
+    };
+    let has_static_match = |policy: &ReleasePolicy| match &policy.selection {
+        AttributeSelection::Static(map) => map.iter().any(|(target, values)| {
+            target.eq_ignore_ascii_case(name) && values.iter().any(is_match)
+        }),
+        _ => false,
+    };
+    let adds_user_name = |policy: &ReleasePolicy| {
+        let attribute = policy.principal_id_attribute.as_ref();
+        attribute.is_some_and(|attribute| attribute.eq_ignore_ascii_case(name))
+    };
+
+    let policies = &service.release.policies;
+    if derived.depends_on_recipient() {
+        None
+    } else if policies.iter().any(has_static_match) {
+        Some(format!(
+            "requires {name}, but `{RELEASE_POLICY}` gives every user a matching static value, so this \
+             rule admits everybody; release the value under another name"
+        ))
+    } else if !derived.sources().is_empty() || policies.iter().any(adds_user_name) {
+        Some(format!(
+            "requires {name}, and the values that are released under this name also satisfy the rule, \
+             even if the user's own do not; check that this admits only the intended users"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Finds a rule that cannot be evaluated for users with very many values.
+fn check_computed_rule(rule: &AttributeRule) -> Option<String> {
+    let derived = rule.derived.as_ref()?;
+
+    derived.needs_stored_sources().then(|| {
+        format!(
+            "tests {}, which `{RELEASE_POLICY}` computes from {}. Users with more of these values than \
+             fit into a session can be denied access; test an attribute that the policy does not compute",
+            rule.attribute,
+            derived.sources().join(", ")
+        )
+    })
 }
 
 fn to_warning(key: &str, text: &str) -> DefinitionDiagnostic {

@@ -13,7 +13,7 @@ use castor_oidc::claims::ClaimMapping;
 use crate::RegisteredService;
 use crate::definition::{DefinitionReport, DefinitionStatus};
 use crate::factors::Factor;
-use crate::handlers::{AccountSources, HandlerList};
+use crate::handlers::{AccountSources, HandlerList, is_always_excludable};
 use crate::oidc::claim_mapping;
 
 const REQUIRED_HANDLERS: &str = "authenticationPolicy.requiredAuthenticationHandlers";
@@ -144,22 +144,53 @@ impl ConfiguredNames {
         let ids = policy.duo.ids.iter();
         let unmatched: Vec<&String> = ids.filter(|id| !self.duo_ids.contains(id)).collect();
 
-        let is_only_factor =
-            policy.factors == [Factor::Duo] && unmatched.len() == policy.duo.ids.len();
-        let is_for_everybody =
-            policy.trigger.is_none() && policy.bypass.is_none() && !policy.bypass_all;
+        let is_fatal = depends_on_duo(service) && unmatched.len() == policy.duo.ids.len();
 
         for id in unmatched {
             let message = format!(
                 "`{MFA_PROVIDERS}` names {id}, which is not configured, so no user can present it; set \
                  up factors.duo with this id, or name another provider"
             );
-            if is_only_factor && is_for_everybody {
+            if is_fatal {
                 report.error(0, MFA_PROVIDERS, &message);
             } else {
                 report.warn(0, MFA_PROVIDERS, &message);
             }
         }
+    }
+}
+
+/// Returns whether every user of the service needs Duo.
+fn depends_on_duo(service: &RegisteredService) -> bool {
+    let policy = &service.factors;
+    policy.factors == [Factor::Duo]
+        && policy.trigger.is_none()
+        && policy.bypass.is_none()
+        && !policy.bypass_all
+}
+
+/// Warns of the names that disable the service if they match nothing. This is for callers that have
+/// no configuration to compare them with.
+pub fn warn_of_unchecked_names(service: &RegisteredService, report: &mut DefinitionReport) {
+    if service.status != DefinitionStatus::Valid || !service.access.is_enabled() {
+        return;
+    }
+
+    let excluded = service.handlers.excluded.iter();
+    let excluded = excluded
+        .filter(|name| !is_always_excludable(name))
+        .map(|name| (EXCLUDED_HANDLERS, name));
+    let duo_ids = service.factors.duo.ids.iter();
+    let duo_ids = duo_ids
+        .filter(|_| depends_on_duo(service))
+        .map(|id| (MFA_PROVIDERS, id));
+
+    for (key, name) in excluded.chain(duo_ids) {
+        let message = format!(
+            "`{key}` names {name}, which cannot be checked without a configuration, and a node disables \
+             the service if it matches nothing; pass the node's configuration with --config"
+        );
+        report.warn(0, key, &message);
     }
 }
 

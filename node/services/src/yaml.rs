@@ -62,6 +62,7 @@ fn read_stream(text: &str) -> Result<Vec<JsonNode>, JsonError> {
         parser: Parser::new_from_str(text),
         line_count: lines.max(1),
         is_multiline: false,
+        has_joined_items: false,
     };
     let mut documents = Vec::new();
     loop {
@@ -80,6 +81,8 @@ struct YamlReader<'a> {
     line_count: u32,
     /// Whether the last event extends over several lines.
     is_multiline: bool,
+    /// Whether the value of the current member has list items that YAML has joined.
+    has_joined_items: bool,
 }
 
 fn syntax_error(line: u32, message: &str) -> JsonError {
@@ -135,14 +138,11 @@ impl<'a> YamlReader<'a> {
                 loop {
                     match self.next_event()? {
                         (Event::SequenceEnd, _) => break JsonValue::Array(items),
-                        // YAML joins such an item to the previous one, and neither matches anything.
-                        (Event::Scalar(text, ScalarStyle::Plain, ..), line)
-                            if self.is_multiline && text.contains(" - ") =>
-                        {
-                            let message = "is followed by a list item that is indented too far; align the dashes";
-                            return Err(syntax_error(line, message));
+                        (event, line) => {
+                            self.has_joined_items |= self.is_multiline
+                                && matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains(" - "));
+                            items.push(self.read_node(event, line, depth + 1)?);
                         }
-                        (event, line) => items.push(self.read_node(event, line, depth + 1)?),
                     }
                 }
             }
@@ -171,7 +171,11 @@ impl<'a> YamlReader<'a> {
             };
             let (event, value_line) = self.next_event()?;
             let is_blank = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text.is_empty());
+
+            let in_outer_member = std::mem::take(&mut self.has_joined_items);
             let node = self.read_node(event, value_line, depth + 1)?;
+            let has_joined_items = std::mem::replace(&mut self.has_joined_items, in_outer_member);
+
             let previous = members.iter().position(|member| member.key == key);
             let is_duplicate = previous.map(|index| members.remove(index)).is_some();
             members.push(JsonMember {
@@ -180,6 +184,7 @@ impl<'a> YamlReader<'a> {
                 node,
                 is_duplicate,
                 is_blank,
+                has_joined_items,
             });
         }
     }
@@ -206,6 +211,7 @@ fn build_object(mut members: Vec<JsonMember>, class: Option<String>, line: u32) 
             node: JsonNode { line, value },
             is_duplicate: false,
             is_blank: false,
+            has_joined_items: false,
         };
         members.insert(0, class);
     }
@@ -288,7 +294,6 @@ contacts: []
             ("id: 1\n\tname: x", 2),
             ("id: 1\n---\nid: 2", 3),
             ("a: b: c", 1),
-            ("a:\n- Staff - IT\n- b\n  - c", 3),
             ("a: !b c", 1),
             ("", 1),
         ] {

@@ -21,7 +21,7 @@ use castor_config as config;
 use castor_services::definition::{DefinitionDiagnostic, DefinitionOutline, ServiceProtocol};
 use castor_services::differences::find_differences;
 use castor_services::file::{self, DefinitionFile, DefinitionLoadError, FolderScan};
-use castor_services::names::{ConfiguredNames, list_references};
+use castor_services::names::{ConfiguredNames, list_references, warn_of_unchecked_names};
 use castor_util::formatting::pluralize;
 
 const MAX_PATTERN_CHARS: usize = 60;
@@ -279,12 +279,10 @@ fn scan_folder(folder: &Path) -> FolderScan {
 fn resolve_names(scan: &mut FolderScan, source: &ConfigSourceArgs) -> CommandResult {
     let services = scan.files.iter().filter_map(|file| file.service.as_deref());
     let references: BTreeSet<&str> = services.flat_map(list_references).collect();
-    if references.is_empty() {
-        return Ok(());
-    }
 
     let names = match config::load(&source.clone().into_sources()) {
         Ok(loaded) => ConfiguredNames::new(&loaded.config),
+        Err(_) if references.is_empty() => return Ok(()),
         Err(_) if source.config == Path::new(config::DEFAULT_FILE) => {
             print_stderr(&sanitize(&format!(
                 "these names were not checked, because {} cannot be loaded: {}. A node may refuse a \
@@ -292,6 +290,12 @@ fn resolve_names(scan: &mut FolderScan, source: &ConfigSourceArgs) -> CommandRes
                 source.config.display(),
                 Vec::from_iter(references).join(", ")
             )));
+
+            for file in &mut scan.files {
+                if let Some(service) = &file.service {
+                    warn_of_unchecked_names(service, &mut file.report);
+                }
+            }
             return Ok(());
         }
         Err(error) => return Err(CommandError::usage(error)),
@@ -299,6 +303,8 @@ fn resolve_names(scan: &mut FolderScan, source: &ConfigSourceArgs) -> CommandRes
 
     for file in &mut scan.files {
         file.resolve_names(&names);
+        // The claims that the configuration maps can change what access rules see.
+        file.add_mistakes();
     }
     Ok(())
 }

@@ -18,6 +18,20 @@ impl ServiceMatcher {
             Self::Literal { .. } | Self::Prefix { .. } => None,
         }
     }
+
+    /// Widens the matcher of `service_id`, so that it also matches what `pattern` matches in full.
+    pub(super) fn or_full_match(self, service_id: &str, pattern: &str) -> Option<Self> {
+        let quote = |text: &str| format!(r"\Q{}\E", text.replace(r"\E", r"\E\\E\Q"));
+        let own = match &self {
+            // It is the same pattern, and a partial match includes the full one.
+            Self::Pattern(_) => return Some(self),
+            Self::Literal { .. } => quote(service_id),
+            Self::Prefix { prefix } => format!("{}.*", quote(prefix)),
+        };
+
+        let union = Pattern::compile_for_urls(&format!("{own}|{pattern}"), MatchMode::Full);
+        union.ok().map(Self::Pattern)
+    }
 }
 
 pub(super) fn read_matcher(

@@ -76,6 +76,7 @@ impl<'a> PlacementCheck<'a> {
 
         self.check_repetition(at, field);
         self.check_text(at);
+        self.check_list(at);
 
         match field {
             _ if self.log.has_read(member) => self.visit_read(at, field),
@@ -110,6 +111,15 @@ impl<'a> PlacementCheck<'a> {
         }
     }
 
+    fn check_list(&mut self, at: Located<'_, '_>) {
+        if at.member.has_joined_items {
+            self.error(
+                at,
+                "has a list item that is indented too far; align the dashes",
+            );
+        }
+    }
+
     /// Finds a field that was indented into a text of several lines.
     fn check_text(&mut self, at: Located<'_, '_>) {
         let JsonValue::String(text) = &at.member.node.value else {
@@ -122,20 +132,28 @@ impl<'a> PlacementCheck<'a> {
         let keys = text
             .split_whitespace()
             .filter_map(|word| word.strip_suffix(':'));
-        let mut fields = keys.filter_map(|key| KnownField::find_anywhere(key.trim_matches('"')));
-        // The shorter names also occur in prose.
-        let is_field = |field: &KnownField| {
-            !field.is_attribute_like()
-                || text.contains(&format!("{}: false", field.name))
-                || text.contains(&format!("\n{}:", field.name))
-        };
-        if let Some(field) = fields.find(is_field) {
-            let message = format!(
+        let fields = keys.filter_map(|key| KnownField::find_anywhere(key.trim_matches('"')));
+        let describe = |field: KnownField| {
+            format!(
                 "has `{}:` in its text, where it has no effect; it belongs {}",
                 field.name,
                 field.place()
-            );
-            self.error(at, &message);
+            )
+        };
+
+        // The shorter names also occur in prose.
+        let is_certain = |field: &KnownField| {
+            let mut flags = ["false", "False", "FALSE"].iter();
+            !field.is_attribute_like()
+                || flags.any(|flag| text.contains(&format!("{}: {flag}", field.name)))
+                || (field.name == "exclusive" && text.contains("exclusive: true"))
+        };
+        let begins_line = |field: &KnownField| text.contains(&format!("\n{}:", field.name));
+
+        if let Some(field) = fields.clone().find(is_certain) {
+            self.error(at, &describe(field));
+        } else if let Some(field) = fields.clone().find(begins_line) {
+            self.report.warn(at.member.line, at.path, &describe(field));
         }
     }
 
@@ -197,6 +215,7 @@ impl<'a> PlacementCheck<'a> {
         } else {
             self.check_repetition(at, None);
         }
+        self.check_list(at);
 
         // An entry that has fields of its own, as a property does, can have any name.
         let has_own_fields = matches!(&entry.node.value, JsonValue::Object(members)
@@ -233,7 +252,7 @@ impl<'a> PlacementCheck<'a> {
             }
         } else {
             message.push_str(". If it is an attribute, write its value as a list");
-            if is_flag_or_object || is_beside_its_place {
+            if (is_flag_or_object || is_beside_its_place) && could_be_value_of(field, node) {
                 self.error(at, &message);
             } else {
                 self.report.warn(at.member.line, at.path, &message);
@@ -271,6 +290,10 @@ impl<'a> PlacementCheck<'a> {
             .chain(member.key.rsplit('.'));
         let field = spellings
             .find_map(|key| KnownField::guess(at.parent, key))
+            .filter(|field| {
+                at.parent.is_some_and(|parent| field.belongs_in(parent))
+                    || could_be_value_of(*field, &member.node)
+            })
             .or_else(|| KnownField::for_class(policy_class(&member.node)?));
 
         match (field, preceding_rules) {
@@ -314,6 +337,23 @@ fn describe_mistake(at: Located<'_, '_>, field: KnownField) -> String {
         format!("is misspelled; write `{name}`")
     } else {
         format!("has no effect here; write `{name}` {}", field.place())
+    }
+}
+
+/// Tells a misplaced field from an attribute or a note that happens to have the same name.
+fn could_be_value_of(field: KnownField, node: &JsonNode) -> bool {
+    let is_object = |node: &JsonNode| matches!(node.value, JsonValue::Object(_));
+
+    match (field.name, &node.value) {
+        (_, JsonValue::Null) => true,
+        ("operator", JsonValue::String(text)) => ["AND", "OR"]
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(text.trim())),
+        ("operator", _) => false,
+        ("headers" | "policies", _) => {
+            is_object(node) || as_list(node).is_some_and(|items| items.iter().any(is_object))
+        }
+        _ => true,
     }
 }
 

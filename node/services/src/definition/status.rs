@@ -53,9 +53,6 @@ const PLACEHOLDER_KEYS: [&str; 8] = [
     "logoutUrl",
 ];
 
-/// The keys that decide which requests a placeholder blocks. They count even if they are misplaced.
-const LOOKUP_KEYS: [&str; 2] = ["serviceId", "matchingStrategy"];
-
 /// Builds the placeholder for a definition that is well-formed JSON.
 pub(super) fn placeholder_from_json(
     node: &JsonNode,
@@ -74,7 +71,7 @@ pub(super) fn placeholder_from_json(
                 .find(|member| keys_match_loosely(&member.key, key))
         };
         let member = exact.or_else(misspelled);
-        let stray = || LOOKUP_KEYS.contains(&key).then(|| find_stray(node, key))?;
+        let stray = || (key == "serviceId").then(|| find_stray(node, key))?;
         if let Some(member) = member.or_else(stray) {
             let key = key.to_owned();
             kept.push(JsonMember {
@@ -83,7 +80,8 @@ pub(super) fn placeholder_from_json(
             });
         }
     }
-    let mut service = match build_placeholder(kept.clone(), status) {
+
+    let mut service = match build_for_all_readings(node, &kept, status) {
         None if protocol.has_clients() => build_placeholder(matching_nothing(kept), status)?,
         placeholder => placeholder?,
     };
@@ -97,6 +95,38 @@ pub(super) fn placeholder_from_json(
     service.protocol = protocol;
     service.document = document::to_masked_json(node);
     Some(service)
+}
+
+/// Builds a placeholder from the `kept` members of `definition`. A stray `matchingStrategy` may or may
+/// not have been meant to apply, so the placeholder blocks the URLs of both readings.
+fn build_for_all_readings(
+    definition: &JsonNode,
+    kept: &[JsonMember],
+    status: DefinitionStatus,
+) -> Option<RegisteredService> {
+    const KEY: &str = "matchingStrategy";
+
+    let as_written = build_placeholder(kept.to_vec(), status);
+    let is_in_place = kept.iter().any(|member| member.key == KEY);
+    let Some(stray) = find_stray(definition, KEY).filter(|_| !is_in_place) else {
+        return as_written;
+    };
+
+    let mut members = kept.to_vec();
+    members.push(JsonMember {
+        key: KEY.to_owned(),
+        ..stray.clone()
+    });
+
+    match (as_written, build_placeholder(members, status)) {
+        (Some(mut service), Some(other)) => {
+            service.matcher = other
+                .matcher
+                .or_full_match(&other.service_id, &service.service_id)?;
+            Some(service)
+        }
+        (service, other) => service.or(other),
+    }
 }
 
 /// Finds the field `name` at any depth and in any spelling.
@@ -127,6 +157,7 @@ fn matching_nothing(mut members: Vec<JsonMember>) -> Vec<JsonMember> {
         },
         is_duplicate: false,
         is_blank: false,
+        has_joined_items: false,
     });
     members
 }
@@ -274,6 +305,7 @@ fn scan_member(text: &str, key: &str) -> Option<JsonMember> {
             node: JsonNode { line: 1, value },
             is_duplicate: false,
             is_blank: false,
+            has_joined_items: false,
         });
     }
     found

@@ -55,7 +55,8 @@ fn sources_answer_to_their_names_in_apereo_cas() {
         ("required", "Portal", &["rest"]),
         ("excluded", "Guests", &["file", "ldap", "rest"]),
         ("required", "LdapAuthenticationHandler", &["ldap"]),
-        ("required", "restauthenticationhandler", &["rest"]),
+        ("required", "ldapauthenticationhandler", &["ldap"]),
+        ("required", "RestAuthenticationHandler", &[]),
     ] {
         let (service, report) = resolve(&names, &handler_policy(list, name));
 
@@ -154,4 +155,32 @@ fn access_rules_see_the_claims_that_the_settings_map() {
 
     let access = client.check_access(&user, "file", &request_at(0, &http::HeaderMap::new()));
     assert_eq!(access, AccessDecision::Denied);
+}
+
+#[test]
+fn required_class_does_not_match_a_sole_source_with_its_own_name() {
+    for (name, is_admitted) in [("ldap", true), ("guests", false)] {
+        let policy = handler_policy("required", "LdapAuthenticationHandler");
+        let (service, _) = resolve(&names_for(&directory(name)), &policy);
+
+        assert_eq!(service.handlers.allows(name), is_admitted, "{name}");
+    }
+}
+
+#[test]
+fn unchecked_name_is_a_warning_if_it_could_disable_the_service() {
+    let duo = r#""multifactorPolicy": {"multifactorAuthenticationProviders": ["mfa-duo"]}"#;
+
+    for (extra, count) in [
+        (handler_policy("excluded", "guests"), 1),
+        (handler_policy("excluded", "file"), 0),
+        (handler_policy("required", "guests"), 0),
+        (duo.to_owned(), 1),
+        (duo.replace(']', r#", "mfa-gauth"]"#), 0),
+    ] {
+        let mut report = DefinitionReport::default();
+        warn_of_unchecked_names(&valid_service(&extra), &mut report);
+
+        assert_eq!(report.warnings.len(), count, "{extra}");
+    }
 }

@@ -120,6 +120,16 @@ impl DerivedAttribute {
         )
     }
 
+    /// Returns the attributes from which the values are made.
+    pub(crate) fn sources(&self) -> &[String] {
+        &self.sources
+    }
+
+    /// Returns whether the values can only be made from sources that fit into a session.
+    pub(crate) fn needs_stored_sources(&self) -> bool {
+        matches!(self.method, Derivation::Computed { .. }) && !self.sources.is_empty()
+    }
+
     /// Returns the conditions on the user's attributes that stand for `patterns`, if there are any.
     pub(crate) fn conditions<'a>(
         &'a self,

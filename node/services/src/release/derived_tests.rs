@@ -192,3 +192,44 @@ fn policy_that_only_selects_is_not_evaluated_for_access() {
 
     assert!(service.access.attribute_rules()[0].derived.is_none());
 }
+
+#[test]
+fn check_warns_where_derived_values_change_who_is_admitted() {
+    let fixed = r#"{"@class": "PReturnStaticAttributeReleasePolicy", "allowedAttributes": {"role": ["staff"]}}"#;
+    let extracted = r#"{"@class": "PPatternMatchingAttributeReleasePolicy", "allowedAttributes": {"memberOf": {"pattern": "^cn=(.+),", "transform": "${1}"}}}"#;
+
+    for (policy, list, rule, expected) in [
+        (
+            fixed,
+            "required",
+            ("role", "staff"),
+            Some("admits everybody"),
+        ),
+        (fixed, "required", ("role", "admin"), None),
+        (
+            RENAMED,
+            "required",
+            ("standing", "good"),
+            Some("also satisfy the rule"),
+        ),
+        (RENAMED, "rejected", ("standing", "suspended"), None),
+        (
+            extracted,
+            "rejected",
+            ("memberOf", "^cn=banned,"),
+            Some("fit into a session"),
+        ),
+    ] {
+        let (service, _) = parse(CAS, policy, list, rule);
+
+        let warnings = crate::mistakes::find_warnings(&service);
+        assert_eq!(
+            warnings.len(),
+            usize::from(expected.is_some()),
+            "{warnings:?}"
+        );
+        if let Some(text) = expected {
+            assert!(warnings[0].message.contains(text), "{warnings:?}");
+        }
+    }
+}

@@ -9,6 +9,7 @@ const ACCESS: &str = r#""accessStrategy": {"@class": "PDefaultRegisteredServiceA
 /// Each case has extra members, the key of the only error, and a part of its message. `ACCESS`
 /// stands for the start of an access strategy.
 const MISTAKES: &[(&str, &str, &str)] = &[
+    (r#""operator": "AND""#, "operator", "has no effect here"),
     (
         r#""description": "Payroll enabled: false\n""#,
         "description",
@@ -151,6 +152,10 @@ fn misplaced_restriction_is_an_error_that_names_its_place() {
 fn harmless_fields_still_load() {
     for extra in [
         r#""enabled": true, "ssoEnabled": true, "allowedToProxy": false, "usernameAttribute": null"#,
+        r#""description": "Wiki\noperator: IT services\nscopes: openid\nenvironments: test""#,
+        r#""operator": "IT services", "policies": "https://example.edu/terms""#,
+        r#""contacts": [{"name": "Desk", "operator": "Kim"}]"#,
+        r#"ACCESS, "requiredAttributes": {"operator": "yes"}}"#,
         r#""owner": {"team": "web", "scope": "campus", "value": 3, "enabled": true}"#,
         r#""properties": {"enabled": {"values": ["false"]}, "ssoEnabled": {"values": ["no"]}}"#,
         r#""description": "Login is enabled: always.\nAsk the desk.", "Theme": "dark""#,
@@ -228,4 +233,66 @@ fn rule_in_another_letter_case_is_applied_with_a_warning() {
         assert_eq!(report.errors.len(), 0, "{report:?}");
         assert_eq!(report.warnings.len(), 2, "{report:?}");
     }
+}
+
+#[test]
+fn stray_matching_strategy_blocks_the_urls_of_both_readings() {
+    let starts_with = r#"{"@class": "PStartsWithRegisteredServiceMatchingStrategy", "expectedUrl": "https://old.edu/"}"#;
+
+    for (strategy, other_url) in [
+        (
+            r#"{"@class": "PLiteralRegisteredServiceMatchingStrategy"}"#,
+            Some(r"^https://app\.edu/.*"),
+        ),
+        (starts_with, Some("https://old.edu/news")),
+        (
+            r#"{"@class": "PStartsWithRegisteredServiceMatchingStrategy"}"#,
+            None,
+        ),
+        (r#""regex""#, None),
+    ] {
+        let text = definition_text(&format!(r#""matching_strategy": {strategy}"#));
+        let service =
+            RegisteredService::parse_lenient(&text, &mut DefinitionReport::default()).unwrap();
+
+        assert_eq!(service.status, DefinitionStatus::Rejected, "{strategy}");
+        for url in other_url.into_iter().chain(["https://app.edu/news"]) {
+            assert_eq!(service.matches(url), Ok(true), "{strategy} {url}");
+        }
+        assert_eq!(
+            service.matches("https://other.edu/"),
+            Ok(false),
+            "{strategy}"
+        );
+    }
+}
+
+#[test]
+fn overindented_list_item_blocks_only_its_own_definition() {
+    let text = "--- !<org.apereo.cas.services.CasRegisteredService>
+id: 7
+name: App
+serviceId: https://app.edu/
+matchingStrategy: !<org.apereo.cas.services.LiteralRegisteredServiceMatchingStrategy> {}
+accessStrategy: !<org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy>
+  rejectedAttributes:
+    role:
+    - guest
+      - former
+    unit:
+    - Staff - IT
+";
+    let mut report = DefinitionReport::default();
+
+    let service =
+        RegisteredService::from_parse_result(text, &yaml::parse(text), &mut report).unwrap();
+
+    assert_eq!(service.status, DefinitionStatus::Rejected);
+    assert_eq!(service.matches("https://app.edu/"), Ok(true));
+    let keys: Vec<_> = report
+        .errors
+        .iter()
+        .map(|error| error.key.as_str())
+        .collect();
+    assert_eq!(keys, ["accessStrategy.rejectedAttributes.role"]);
 }
