@@ -189,6 +189,10 @@ pub(super) const RULES: Rules = &[
     ),
     // Security keys.
     (
+        &["cas.authn.mfa.web-authn.core.relying-party-name"],
+        Dropped("browsers show web.title as the name of the site"),
+    ),
+    (
         &["cas.authn.mfa.web-authn.core.allowed-origins"],
         Manual(
             "keys work at the origin of http.public_url: list any others in factors.key_origins",

@@ -147,6 +147,12 @@ pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
         "factors.issuer",
     ),
     (
+        "cas.authn.mfa.web-authn.core.relying-party-name=Example",
+        "not supported",
+        false,
+        "web.title",
+    ),
+    (
         "cas.authn.mfa.gauth.mongo.collection=otp",
         "not supported",
         true,
