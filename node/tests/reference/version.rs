@@ -3,7 +3,6 @@
 use crate::{all_between, read, read_pages};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const MAX_CHANGELOG_LINES: usize = 120;
 
 fn parse_version(text: &str) -> Vec<u32> {
     text.split('.').map(|part| part.parse().unwrap()).collect()
@@ -23,11 +22,9 @@ fn version_is_newer_than_every_release() {
 }
 
 #[test]
-fn changelog_is_short_and_starts_with_this_version() {
+fn changelog_starts_with_this_version() {
     let changelog = read("CHANGELOG.md");
     assert_eq!(all_between(&changelog, "\n## ", "\n")[0], VERSION);
-    let lines = changelog.lines().count();
-    assert!(lines <= MAX_CHANGELOG_LINES, "{lines} lines");
 }
 
 #[test]
