@@ -116,29 +116,19 @@ impl NodeComponents {
     /// # Errors
     ///
     /// Fails if a metric is already registered.
-    pub(super) fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
+    pub(super) fn new(inputs: &NodeInputs, mut base: BaseComponents) -> Result<Self, AppError> {
+        let live = LiveConfig::from_loaded(inputs.loaded.clone());
+        let stored = base.stored.take();
+        let start_documents = |stored| documents::start(stored, inputs, &live, &base);
+        let (queries, documents) = stored.map(start_documents).transpose()?.unzip();
+
         let BaseComponents {
             handle,
-            network: fetcher,
-            stored,
             audit,
             metrics,
             rng,
             ..
         } = base;
-        let live = LiveConfig::from_loaded(inputs.loaded.clone());
-        let started = stored.map(|stored| {
-            documents::start(
-                stored,
-                &handle,
-                fetcher.as_ref(),
-                inputs,
-                &live,
-                &rng,
-                &metrics,
-            )
-        });
-        let (queries, documents) = started.transpose()?.unzip();
         let (users, services) = (&inputs.users, &inputs.services);
         if let Some(documents) = &documents {
             documents::register_validators(documents, &live, services, &inputs.web);
@@ -178,7 +168,7 @@ impl NodeComponents {
             doctor: build_doctor(&live, queries.as_ref(), inputs, &handle, &metrics),
             config: live,
             handle,
-            network: fetcher,
+            network: base.network,
             tls: inputs.tls.as_ref().map(TlsAcceptor::new),
             tickets,
             audit,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_documents::{DocumentId, DocumentVersion, SqliteDisk, VersionSet};
-use castor_replication::driver::{NetworkHandle, ReplicationHandle};
+use castor_replication::driver::ReplicationHandle;
 
 use super::AppError;
+use super::components::BaseComponents;
 use super::saml::IdpRefresher;
 use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
@@ -32,7 +33,7 @@ use castor_services::stored::StoredDefinition;
 use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;
 use castor_util::BoxError;
-use castor_util::clock::{Clock, Rng};
+use castor_util::clock::Clock;
 use castor_web::Web;
 
 const PROBLEM_CHECK_PAUSE: Duration = Duration::from_secs(1);
@@ -166,25 +167,24 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
 /// Fails if a metric is already registered.
 pub(super) fn start(
     stored: LocalDocuments,
-    handle: &ReplicationHandle,
-    network: Option<&Arc<NetworkHandle>>,
     inputs: &NodeInputs,
     live: &LiveConfig,
-    rng: &Rng,
-    metrics: &Metrics,
+    base: &BaseComponents,
 ) -> Result<(PeerQueries, Documents), AppError> {
+    let handle = &base.handle;
     handle.block_readiness(true);
-    let queries = PeerQueries::new(handle.clone(), network.cloned());
+
+    let queries = PeerQueries::new(handle.clone(), base.network.clone());
     let services = Arc::clone(&inputs.services);
     let deps = DocumentsDeps {
         stored,
         config: live.clone(),
         handle: handle.clone(),
         queries: queries.clone(),
-        rng: rng.clone(),
+        rng: base.rng.clone(),
         transition_check: Arc::new(move |edits| find_transitions(&services, edits)),
     };
-    let documents = Documents::start(deps, metrics.registry());
+    let documents = Documents::start(deps, base.metrics.registry());
     Ok((queries, documents?))
 }
 

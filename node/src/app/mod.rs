@@ -174,14 +174,12 @@ impl App {
         let settings = assembly.components.config.watch_cluster_settings();
         let reload_triggers = ReloadTriggers::watch(&assembly.reloader, settings);
         let server_metrics = ServerMetrics::register(assembly.components.metrics.registry())?;
-        let mut tasks = assembly.start_tasks(&inputs);
-        tasks.push(replica.persist_peer_addresses(&config));
+        let tasks = start_tasks(&inputs, &assembly, &replica);
         let Assembly {
             components,
             routers,
             reloader,
         } = assembly;
-        tasks.push(tokio::spawn(components.keys.clone().claim_folder()));
         let (health, live_config) = (&routers.health, &components.config);
         let options = |name, limits, tls| ListenerOptions {
             name,
@@ -384,6 +382,20 @@ async fn open_and_join(
     journal::start(&inputs.loaded.config, replica.handle(), rng)?;
     record_certificate_expiry(inputs, metrics);
     Ok((replica, stored, voter_file))
+}
+
+/// Starts the tasks of the assembly, and those that only a node with a state folder has.
+fn start_tasks(
+    inputs: &NodeInputs,
+    assembly: &Assembly,
+    replica: &RunningReplica,
+) -> Vec<JoinHandle<()>> {
+    let mut tasks = assembly.start_tasks(inputs);
+    tasks.push(replica.persist_peer_addresses(&inputs.loaded.config));
+    tasks.push(tokio::spawn(
+        assembly.components.keys.clone().claim_folder(),
+    ));
+    tasks
 }
 
 fn new_metrics(logging: Option<&Logging>) -> prometheus::Result<Metrics> {

@@ -1,3 +1,5 @@
+//! Tests of which changes an import would undo.
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -12,7 +14,7 @@ fn own_author(source: Option<&str>) -> String {
     format!("uid {uid}, pid 1{}", source.unwrap_or_default())
 }
 
-/// Returns whether importing `imported` from `/home/git` stops. `versions` begins with the oldest.
+/// Returns whether importing `imported` from `/srv/git` stops. `versions` begins with the oldest.
 fn stops(versions: &[(&str, &Value)], imported: &Value) -> bool {
     let versions = versions
         .iter()
@@ -28,7 +30,7 @@ fn stops(versions: &[(&str, &Value)], imported: &Value) -> bool {
     let versions: Vec<DocumentVersionInfo> = versions.collect();
     let history: Vec<&DocumentVersionInfo> = versions.iter().collect();
 
-    let file = ImportSource::new(Path::new("/home/git/wiki-1.json"));
+    let file = ImportSource::new(Path::new("/srv/git/wiki-1.json"));
     let content = imported.to_string();
     let document = ImportedDocument {
         kind: SERVICES,
@@ -42,7 +44,7 @@ fn stops(versions: &[(&str, &Value)], imported: &Value) -> bool {
 
 /// Like [`stops`], after an import of `original` and a colleague's change to `changed`.
 fn stops_after(original: &Value, changed: &Value, imported: &Value) -> bool {
-    let author = own_author(Some("/home/git"));
+    let author = own_author(Some("/srv/git"));
     stops(
         &[(author.as_str(), original), (COLLEAGUE, changed)],
         imported,
@@ -105,7 +107,7 @@ fn only_cosmetic_fields_are_overwritten() {
 
 #[test]
 fn several_files_have_no_common_source() {
-    let files = ["/home/fix8.json", "/home/fix9.json"].map(PathBuf::from);
+    let files = ["/srv/fix8.json", "/srv/fix9.json"].map(PathBuf::from);
     assert!(ImportSource::from_files(&files).is_none());
     assert!(ImportSource::from_files(&files[..1]).is_some());
 }
@@ -133,7 +135,7 @@ fn own_versions_from_an_older_release_protect_only_secrets_and_disabling() {
     ));
 
     // A version that follows one with a source does not come from an older release.
-    let importer = own_author(Some("/home/git"));
+    let importer = own_author(Some("/srv/git"));
     assert!(stops(
         &[(importer.as_str(), &wide), (author.as_str(), &narrow)],
         &wide
