@@ -212,13 +212,10 @@ pub fn validation(
 }
 
 /// These describe the session or ticket rather than the user.
-const AUTHENTICATION_ATTRIBUTES: [&str; 6] = [
+const AUTHENTICATION_ATTRIBUTES: [&str; 3] = [
     "authenticationDate",
-    "authenticationMethod",
-    "credentialType",
     "isFromNewLogin",
     "longTermAuthenticationRequestTokenUsed",
-    "successfulAuthenticationHandlers",
 ];
 
 /// The test user's attributes, taken from the first validation of the run.

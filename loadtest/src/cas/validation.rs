@@ -15,8 +15,16 @@ use crate::http::{CallError, HttpResponse};
 
 const NAMESPACE: &str = "http://www.yale.edu/tp/cas";
 
-/// Attributes in the order of the document, without `isFromNewLogin`, which describes the ticket
-/// and not the user.
+/// Attributes that may differ between two validations of one session. `isFromNewLogin` describes
+/// the ticket. Releases before 0.4 do not send the others, so they vary during a rolling upgrade.
+const IGNORED_ATTRIBUTES: [&str; 4] = [
+    "authenticationMethod",
+    "credentialType",
+    "isFromNewLogin",
+    "successfulAuthenticationHandlers",
+];
+
+/// Attributes in the order of the document, without those that vary within a session.
 pub type Attributes = Vec<(String, String)>;
 
 /// The outcome of one validation.
@@ -150,7 +158,7 @@ impl ResponseParser {
                 "authenticationSuccess",
                 "attributes",
                 name,
-            ] if *name != "isFromNewLogin" => {
+            ] if !IGNORED_ATTRIBUTES.contains(name) => {
                 let name = (*name).to_owned();
                 self.attributes.push((name, text));
             }
