@@ -111,6 +111,22 @@ fn node_archive_passes_preflight() {
 }
 
 #[test]
+fn only_nodes_of_a_restored_cluster_expect_documents() {
+    let setup = SetupFixture::new();
+    let write_node_file = || {
+        setup.write(PLAN_TEMPLATE).unwrap();
+        let text = std::fs::read_to_string(setup.unpack("cas1").join("castor.toml")).unwrap();
+        text.parse::<toml::Table>().unwrap()
+    };
+    assert_eq!(write_node_file()["cluster"].get("expect_documents"), None);
+
+    crate::setup::mark_restored(&setup.folder()).unwrap();
+
+    let file = write_node_file();
+    assert_eq!(file["cluster"]["expect_documents"].as_bool(), Some(true));
+}
+
+#[test]
 fn only_new_plans_turn_the_journal_on() {
     let setup = SetupFixture::new();
     for (line, expected) in [
