@@ -321,17 +321,26 @@ impl ApiLogin {
         let has_unused_factor = self.ownership != RecordOwnership::OtherUser
             && is_mfa_protected(context.sso, &user.name)
             && !user.login.has_verified_factor();
-        if has_unused_factor && !is_exempt(context)
-            || !missing_factors(context, None, &user).is_empty()
-        {
-            let denial = Denial::FactorMissing(vec![Factor::Totp]);
+        let missing = missing_factors(context, None, &user);
+
+        if (has_unused_factor && !is_exempt(context)) || !missing.is_empty() {
+            let (factors, detail) = if missing.is_empty() || missing.contains(&Factor::Totp) {
+                (
+                    vec![Factor::Totp],
+                    "a request to /v1/users needs the code in `gauthotp`",
+                )
+            } else {
+                (
+                    missing,
+                    "only a browser can present the factor that this user needs",
+                )
+            };
+            let denial = Denial::FactorMissing(factors);
             context.audit_refusal(
                 AuditAction::SecondFactorFailed,
                 Some(user.name.as_str()),
                 format!("{denial}: /v1/users"),
-                denial
-                    .audit_details(None)
-                    .with_detail("a request to /v1/users needs the code in `gauthotp`"),
+                denial.audit_details(None).with_detail(detail),
             );
             return Err(denial);
         }
