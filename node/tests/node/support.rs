@@ -183,11 +183,11 @@ impl NodeBuilder {
     /// Starts and waits until the listeners are bound.
     pub(crate) fn start(self) -> NodeProcess {
         self.try_start()
-            .unwrap_or_else(|log| panic!("the node has exited:\n{log}"))
+            .unwrap_or_else(|exit| panic!("the node has exited:\n{}", exit.log))
     }
 
     /// Like `start`, but returns the log if the node refuses to start.
-    pub(crate) fn try_start(self) -> Result<NodeProcess, String> {
+    pub(crate) fn try_start(self) -> Result<NodeProcess, EarlyExitError> {
         let castor = env!("CARGO_BIN_EXE_castor");
         let mut command = Command::new(castor);
         if self.unprivileged && rustix::process::geteuid().is_root() {
@@ -228,13 +228,18 @@ impl NodeBuilder {
 
         let log = node.log();
         let Some(line) = log.lines().find(|line| line.contains("\"listening\"")) else {
-            return Err(log);
+            return Err(EarlyExitError { log });
         };
         let line: serde_json::Value = serde_json::from_str(line).unwrap();
         let address = |key: &str| line[key].as_str().unwrap().to_owned();
         (node.http, node.ops, node.cluster) = (address("http"), address("ops"), address("cluster"));
         Ok(node)
     }
+}
+
+/// A node has exited before it listened.
+pub(crate) struct EarlyExitError {
+    log: String,
 }
 
 pub(crate) struct NodeProcess {
