@@ -250,11 +250,21 @@ mod tests {
 
     #[tokio::test]
     async fn hash_rate_falls_with_cost() {
-        let time = Duration::from_millis(100);
-        let rate = |cost| measure_hash_rate(parse_cost(cost).unwrap(), time);
-        let cheap = rate("64,1,1").await.unwrap();
-        let expensive = rate("4096,2,1").await.unwrap();
-        assert!(cheap > expensive, "{cheap} {expensive}");
-        assert!(rate("1,1,1").await.is_err());
+        let rate = |cost, time| measure_hash_rate(parse_cost(cost).unwrap(), time);
+        let mut time = Duration::from_millis(100);
+        assert!(rate("1,1,1", time).await.is_err());
+
+        // The costs differ by a factor of 128. On a busy machine, a short measurement may get no
+        // processor time at all.
+        loop {
+            let cheap = rate("64,1,1", time).await.unwrap();
+            let expensive = rate("4096,2,1", time).await.unwrap();
+            if expensive > 0.0 && cheap > 8.0 * expensive {
+                break;
+            }
+
+            time *= 2;
+            assert!(time.as_secs() < 60, "{cheap} {expensive}");
+        }
     }
 }

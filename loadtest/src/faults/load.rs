@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use super::FaultLimits;
 use super::timeline::FaultTimeline;
 use crate::cas::TicketResponse;
 use crate::clock;
@@ -25,7 +26,6 @@ use crate::virtual_user::{VirtualUser, validate};
 /// Logins beyond this limit are verified, but their sessions are not checked later.
 const MAX_SESSIONS: usize = 100_000;
 /// Enough workers to keep the rate even if every request times out.
-const PAIR_WORKERS: usize = 256;
 const LOGIN_WORKERS: usize = 64;
 
 /// The rate of requests that must fail. They are sent only with a history, because only the history
@@ -40,6 +40,7 @@ pub struct FaultLoadPlan {
     pub pairs_per_second: f64,
     pub logins_per_second: f64,
     pub seed: u64,
+    pub limits: FaultLimits,
 }
 
 /// A running load at one proxy.
@@ -101,7 +102,9 @@ impl BackgroundLoad {
             issued: IssuedTickets::default(),
             timeline: Arc::default(),
         });
-        let pairs = (0..PAIR_WORKERS).map(|_| PairWorker(Arc::clone(&shared)));
+
+        let limits = options.limits;
+        let pairs = (0..limits.max_concurrent_pairs).map(|_| PairWorker(Arc::clone(&shared)));
         let logins = (0..LOGIN_WORKERS).map(|_| LoginWorker(Arc::clone(&shared)));
         let probes = harness.history.is_enabled().then(|| {
             let options = probes::ProbePlan {
@@ -111,10 +114,11 @@ impl BackgroundLoad {
             };
             NegativeProbes::start(harness, options, u64::MAX)
         });
+
         Self {
             pairs: WorkerPool::start(RequestSchedule::new(Some(options.pairs_per_second)), pairs),
             logins: WorkerPool::start(
-                RequestSchedule::new(Some(options.logins_per_second)),
+                RequestSchedule::new(Some(options.logins_per_second)).with_limit(limits.max_logins),
                 logins,
             ),
             shared,
@@ -125,6 +129,11 @@ impl BackgroundLoad {
     /// Returns the results since the previous call.
     pub fn take_window(&self) -> LoadWindow {
         std::mem::take(&mut *lock(&self.shared.window))
+    }
+
+    /// The number of responses in the current window, including failures.
+    pub fn response_count(&self) -> u64 {
+        lock(&self.shared.window).tally.total()
     }
 
     pub fn timeline(&self) -> Arc<FaultTimeline> {

@@ -24,9 +24,6 @@ use clap::Args;
 use crate::cli::parsers;
 pub use steps::{FaultTest, run};
 
-/// Logins must work again this soon after a node fails.
-pub const MAX_LOGIN_OUTAGE: Duration = Duration::from_secs(3);
-
 /// The options of a fault test on a running cluster.
 #[derive(Debug, Clone, Args)]
 pub struct FaultOptions {
@@ -51,4 +48,32 @@ pub struct FaultOptions {
     /// Seed of random choices.
     #[arg(skip)]
     pub seed: u64,
+    #[arg(skip)]
+    pub limits: FaultLimits,
+}
+
+/// The limits of a run that have no command-line option. Tests set them so that a run does the same
+/// work and has the same result on a slow machine.
+#[derive(Debug, Clone, Copy)]
+pub struct FaultLimits {
+    /// Logins of the load in the whole run. Each adds a session that every later step checks.
+    pub max_logins: u64,
+    /// Pairs in flight.
+    pub max_concurrent_pairs: usize,
+    /// A step lasts until the load has had this many responses.
+    pub min_responses_per_step: u64,
+    /// Logins must work again this soon after a node fails.
+    pub max_login_outage: Duration,
+}
+
+impl Default for FaultLimits {
+    fn default() -> Self {
+        Self {
+            max_logins: u64::MAX,
+            // Enough to keep the rate even if every request times out.
+            max_concurrent_pairs: 256,
+            min_responses_per_step: 0,
+            max_login_outage: Duration::from_secs(3),
+        }
+    }
 }

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::MAX_LOGIN_OUTAGE;
 use super::load::LoadWindow;
 use super::sessions::SessionCheck;
 use super::timeline::FaultTimeline;
@@ -79,17 +78,22 @@ pub struct FaultStep {
 
 impl FaultStep {
     /// Records when logins recovered from a fault at `since`. The step fails if this took longer
-    /// than [`MAX_LOGIN_OUTAGE`].
-    pub fn record_login_recovery(&mut self, since: Instant, first_success: Option<Duration>) {
+    /// than `max_outage`.
+    pub fn record_login_recovery(
+        &mut self,
+        since: Instant,
+        first_success: Option<Duration>,
+        max_outage: Duration,
+    ) {
         self.sign_in_after_ms = first_success.map(millis);
         let last_failure = self.window.failed_logins.iter().max();
         let until = last_failure.map_or(Duration::ZERO, |last_failure| {
             last_failure.saturating_duration_since(since)
         });
         self.sign_ins_failed_until_ms = millis(until);
-        if first_success.is_none_or(|time| time > MAX_LOGIN_OUTAGE) || until > MAX_LOGIN_OUTAGE {
+        if first_success.is_none_or(|time| time > max_outage) || until > max_outage {
             self.failures.push(format!(
-                "new logins did not work {MAX_LOGIN_OUTAGE:?} after the loss"
+                "new logins did not work {max_outage:?} after the loss"
             ));
         }
     }

@@ -54,6 +54,14 @@ impl FaultRunner<'_> {
         window
     }
 
+    /// The number of responses that the next [`Self::take_window`] would return.
+    pub(crate) fn response_count(&self) -> u64 {
+        self.measured
+            .iter()
+            .map(BackgroundLoad::response_count)
+            .sum()
+    }
+
     /// Checks all sessions that must have survived, at the live nodes.
     pub(crate) async fn check_sessions(&self, dead: &[usize]) -> SessionCheck {
         let mut users = self.sessions();

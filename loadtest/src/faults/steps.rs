@@ -65,6 +65,7 @@ pub async fn run(
         pairs_per_second: plan.pairs_per_second,
         logins_per_second: plan.sign_ins_per_second,
         seed: plan.seed,
+        limits: plan.limits,
     };
     let runner = FaultRunner {
         harness,
@@ -102,6 +103,8 @@ pub async fn run(
 impl RunningCluster<'_> {
     async fn kill_each(&mut self) -> anyhow::Result<()> {
         self.run_baseline().await;
+
+        let login_timeout = LOGIN_TIMEOUT.max(self.plan.limits.max_login_outage);
         let count = self.processes.len();
         let single_nodes = (0..count).map(|victim| vec![victim]);
         let all_but_one = (count > 2).then(|| (0..count - 1).collect());
@@ -109,14 +112,15 @@ impl RunningCluster<'_> {
             if self.runner.harness.stop.is_set() {
                 break;
             }
-            let fault = self.kill(&victims, LOGIN_TIMEOUT).await?;
+            let fault = self.kill(&victims, login_timeout).await?;
             let mut slowest = Duration::ZERO;
             for index in &victims {
                 let ready = self.restart(*index).await;
                 slowest = slowest.max(ready.with_context(|| format!("after {fault}"))?);
             }
             self.runner.mark_fault(&fault, FaultPhase::End);
-            clock::sleep(self.plan.observe).await;
+            self.observe_until(clock::monotonic() + self.plan.observe)
+                .await;
             let name = format!("{} started again", self.node_names(&victims));
             let mut step = self.end_step(&name, &[]).await;
             step.ready_after_ms = Some(millis(slowest));
@@ -127,21 +131,26 @@ impl RunningCluster<'_> {
 
     async fn pause_each(&mut self, pause: Duration) -> anyhow::Result<()> {
         let harness = self.runner.harness;
+        let max_outage = self.plan.limits.max_login_outage;
         for index in (0..self.processes.len()).take_while(|_| !harness.stop.is_set()) {
             let name = self.node_names(&[index]);
             let others = self.runner.nodes_except(&[index]);
             let readiness = ReadinessWatcher::start(&harness.client, &others);
             let fault = format!("stop {name}");
+
             self.runner.begin_fault(&fault);
             let guard = self.processes[index].pause()?;
             let paused_at = clock::monotonic();
-            let first_login = time_to_first_login(harness, paused_at, pause).await;
-            clock::sleep_until(paused_at + pause).await;
+            let first_login = time_to_first_login(harness, paused_at, pause.max(max_outage)).await;
+            self.observe_until(paused_at + pause).await;
+
             drop(guard);
             let ready = self.time_until_ready(index).await;
             let ready = ready.with_context(|| format!("{name} did not become ready again"))?;
             self.runner.mark_fault(&fault, FaultPhase::End);
-            clock::sleep(self.plan.observe).await;
+            self.observe_until(clock::monotonic() + self.plan.observe)
+                .await;
+
             let probes = readiness.stop().await;
             let name = format!("{name} stopped for {} s", pause.as_secs());
             let mut step = self.end_step(&name, &[]).await;
@@ -149,7 +158,7 @@ impl RunningCluster<'_> {
             step.probed = true;
             (step.ready_probes, step.ready_failures) = probes;
             step.ready_after_ms = Some(millis(ready));
-            step.record_login_recovery(paused_at, first_login);
+            step.record_login_recovery(paused_at, first_login, max_outage);
             self.record_step(step.evaluate());
         }
         Ok(())
@@ -157,7 +166,8 @@ impl RunningCluster<'_> {
 
     /// Measures one step without a fault.
     pub(super) async fn run_baseline(&mut self) {
-        clock::sleep(self.plan.observe).await;
+        self.observe_until(clock::monotonic() + self.plan.observe)
+            .await;
         let step = self.end_step("before any fault", &[]).await;
         self.record_step(step.evaluate());
     }
@@ -175,7 +185,7 @@ impl RunningCluster<'_> {
         }
         let killed_at = clock::monotonic();
         let first_login = time_to_first_login(self.runner.harness, killed_at, login_timeout).await;
-        clock::sleep_until(killed_at + self.plan.observe).await;
+        self.observe_until(killed_at + self.plan.observe).await;
         // `faults refill` marks the restart as a separate fault. `faults kill` includes it in this one.
         if matches!(self.test, FaultTest::Refill(_)) {
             self.runner.mark_fault(&fault, FaultPhase::End);
@@ -186,9 +196,21 @@ impl RunningCluster<'_> {
         } else {
             ErrorBudget::Minority
         };
-        step.record_login_recovery(killed_at, first_login);
+        step.record_login_recovery(killed_at, first_login, self.plan.limits.max_login_outage);
         self.record_step(step.evaluate());
         Ok(fault)
+    }
+
+    /// Lets the load run until `end`, and after that until the step has enough responses.
+    async fn observe_until(&self, end: Instant) {
+        clock::sleep_until(end).await;
+
+        let deadline = clock::monotonic() + self.plan.ready_within;
+        while self.runner.response_count() < self.plan.limits.min_responses_per_step
+            && clock::monotonic() < deadline
+        {
+            clock::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Starts a killed node and returns the time until it was ready.

@@ -318,7 +318,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        let client = HttpClient::new(None, Duration::from_secs(5)).unwrap();
+        let client = HttpClient::new(None, Duration::from_secs(120)).unwrap();
         let mut connection = client
             .raw_connection(&format!("http://{address}/"))
             .unwrap();

@@ -12,6 +12,7 @@ use super::inject::FaultInjector;
 use super::run::CONVERGENCE_TIMEOUT;
 use super::{Nemesis, NemesisOptions};
 use crate::clock;
+use crate::faults::FaultLimits;
 use crate::faults::load::{BackgroundLoad, FaultLoadPlan};
 use crate::faults::races::RaceLoad;
 use crate::faults::runner::FaultRunner;
@@ -205,6 +206,7 @@ pub(super) async fn start_loads<'a>(
         pairs_per_second: options.rate,
         logins_per_second: 2.0,
         seed: options.seed.unwrap_or_default(),
+        limits: FaultLimits::default(),
     };
     let (ports, lost) = nemesis.proxy_ports(options.nodes);
     let harness_at = |port: usize| harness.with_proxy(TestSite::proxy_url(port));

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use axum::extract::{Form, State};
 use axum::response::{IntoResponse, Response};
-use castor_loadtest::http::{HttpClient, HttpRequest};
 use http::{HeaderMap, Method, StatusCode, Uri, header};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -96,7 +95,8 @@ pub enum ServerDefect {
     ConsumesShedTickets,
 }
 
-pub const TICKET_LIFETIME: Duration = Duration::from_secs(60);
+/// Longer than any test, so that no ticket expires on a slow machine.
+pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
 /// A short ticket lifetime, for tests that wait until a ticket has expired.
 pub const SHORT_LIFETIME: Duration = Duration::from_secs(2);
 const DELAY: Duration = Duration::from_millis(150);
@@ -110,7 +110,7 @@ pub struct FakeCasConfig {
     pub defects: Vec<ServerDefect>,
     /// Whether the request id header is trusted.
     pub trusts_proxy: bool,
-    /// `/ready` is 200 only while these servers answer.
+    /// The tags of other servers. `/ready` is 503 while the process of one of them is stopped.
     pub readiness_dependencies: Vec<String>,
     /// How long a service ticket is valid.
     pub ticket_lifetime: Duration,
@@ -124,8 +124,9 @@ pub struct FakeCas {
     counter: AtomicU64,
     /// The number of requests to `/metrics`.
     scrapes: AtomicU64,
+    /// The number of validation requests.
+    validations: AtomicU64,
     shed_urls: Mutex<BTreeSet<String>>,
-    client: HttpClient,
 }
 
 /// Binds a port and serves for as long as the runtime lives; returns the address.
@@ -133,7 +134,9 @@ pub async fn start(mut settings: FakeCasConfig) -> SocketAddr {
     for folder in ["sessions", "ended", "tickets", "used"] {
         std::fs::create_dir_all(settings.state.join(folder)).unwrap();
     }
-    std::fs::write(settings.state.join(format!("started-{}", settings.tag)), "").unwrap();
+    let started = settings.state.join(format!("started-{}", settings.tag));
+    std::fs::write(started, std::process::id().to_string()).unwrap();
+
     let listener = TcpListener::bind(settings.address).await.unwrap();
     settings.address = listener.local_addr().unwrap();
     let address = settings.address;
@@ -141,8 +144,8 @@ pub async fn start(mut settings: FakeCasConfig) -> SocketAddr {
         settings,
         counter: AtomicU64::new(0),
         scrapes: AtomicU64::new(0),
+        validations: AtomicU64::new(0),
         shed_urls: Mutex::default(),
-        client: HttpClient::new(None, Duration::from_millis(300)).unwrap(),
     });
     let router = axum::Router::new().fallback(FakeCas::handle);
     let router = router.with_state(server);
@@ -198,7 +201,7 @@ impl FakeCas {
             return respond(StatusCode::TOO_MANY_REQUESTS, (headers, ""));
         }
         match (method, uri.path()) {
-            (Method::GET, "/ready") => this.ready().await,
+            (Method::GET, "/ready") => this.ready(),
             (Method::GET, "/metrics") => respond(StatusCode::OK, this.metrics()),
             (Method::GET, "/cas/login") => this.login_page(&fields, &headers),
             (Method::POST, "/cas/login") => {
@@ -239,9 +242,12 @@ impl FakeCas {
         )
     }
 
-    async fn ready(&self) -> Response {
-        for url in &self.settings.readiness_dependencies {
-            if self.client.call(HttpRequest::get(url)).await.is_err() {
+    fn ready(&self) -> Response {
+        for tag in &self.settings.readiness_dependencies {
+            let started = self.settings.state.join(format!("started-{tag}"));
+            let status = std::fs::read_to_string(started)
+                .and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")));
+            if status.is_ok_and(|status| status.contains("State:\tT")) {
                 return respond(StatusCode::SERVICE_UNAVAILABLE, "peer gone");
             }
         }
@@ -387,8 +393,9 @@ impl FakeCas {
     }
 
     fn validate(&self, query: &Fields, headers: &HeaderMap) -> Response {
+        let number = self.validations.fetch_add(1, Ordering::Relaxed) + 1;
         if self.has(ServerDefect::NeverValidates)
-            || (self.has(ServerDefect::Unavailable) && self.is_every_nth(5))
+            || (self.has(ServerDefect::Unavailable) && number.is_multiple_of(5))
         {
             return respond(StatusCode::SERVICE_UNAVAILABLE, "");
         }

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use castor_loadtest::check::{self, CheckLimits, CheckVerdict};
-use castor_loadtest::faults::{self, FaultOptions, FaultTest, report::FaultReport};
+use castor_loadtest::faults::{self, FaultLimits, FaultOptions, FaultTest, report::FaultReport};
 use castor_loadtest::history::{HistoryHeader, HistoryRecorder};
 use castor_loadtest::http::HttpClient;
 use castor_loadtest::run::RunRecord;
@@ -18,7 +18,7 @@ use castor_loadtest::verify::FailureKind;
 use serde_json::json;
 
 use crate::fake_cas::{FakeCasConfig, PASSWORD, ServerDefect, TICKET_LIFETIME, start};
-use crate::setup::{environment, open_harness, write_cluster};
+use crate::setup::{DEADLINE, environment, open_harness, write_cluster};
 
 const CONFIG_ENV: &str = "FAKE_CAS_SETTINGS";
 
@@ -73,10 +73,8 @@ impl ProcessCluster {
         };
         let mut nodes = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
-            let peers = addresses.iter().filter(|peer| *peer != address);
-            let dependencies: Vec<_> = peers
-                .map(|peer| format!("http://{peer}/cas/login"))
-                .collect();
+            let peers = (0..addresses.len()).filter(|peer| *peer != index);
+            let dependencies: Vec<_> = peers.map(|peer| format!("nod{peer}")).collect();
             let settings = FakeCasConfig {
                 tag: format!("nod{index}"),
                 address: *address,
@@ -159,7 +157,7 @@ impl Drop for ProcessCluster {
 }
 
 async fn wait_ready(addresses: &[SocketAddr]) {
-    let client = HttpClient::new(None, Duration::from_secs(1)).unwrap();
+    let client = HttpClient::new(None, DEADLINE).unwrap();
     for address in addresses {
         let url = format!("http://{address}/ready");
         let ready = async {
@@ -167,7 +165,7 @@ async fn wait_ready(addresses: &[SocketAddr]) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), ready)
+        tokio::time::timeout(DEADLINE, ready)
             .await
             .expect("the node should become ready");
     }
@@ -180,8 +178,14 @@ fn fault_options(castor: &Path) -> FaultOptions {
         pairs_per_second: 100.0,
         sign_ins_per_second: 10.0,
         observe: Duration::from_millis(300),
-        ready_within: Duration::from_secs(20),
+        ready_within: DEADLINE,
         seed: 7,
+        limits: FaultLimits {
+            max_logins: 10,
+            max_concurrent_pairs: 4,
+            min_responses_per_step: 100,
+            max_login_outage: DEADLINE,
+        },
     }
 }
 
@@ -236,8 +240,8 @@ async fn kill_passes_a_cluster_that_keeps_its_sessions() {
     );
     let last = &report.steps[8];
     assert_eq!(last.session_check.nodes.len(), 3);
-    assert!(
-        last.session_check.sessions > 10,
+    assert_eq!(
+        last.session_check.sessions, 20,
         "logins of the load are checked too"
     );
     assert_eq!(report.steps[7].session_check.nodes, ["nod2"]);

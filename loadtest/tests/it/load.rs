@@ -13,7 +13,7 @@ use castor_loadtest::verify::FailureKind;
 use clap::ValueEnum as _;
 
 use crate::fake_cas::{PASSWORD, ServerDefect, USER};
-use crate::setup::{DEFECTS, FakeCluster, account_entry, for_each_case, run};
+use crate::setup::{DEADLINE, DEFECTS, FakeCluster, account_entry, for_each_case, run};
 
 fn plan(operation: LoadOperation, rate: Option<f64>) -> LoadPlan {
     LoadPlan {
@@ -124,11 +124,10 @@ async fn run_with_timeout(
 async fn unsent_operations_are_recorded_with_their_wait() {
     let mut slow = plan(LoadOperation::Pair, Some(50.0));
     slow.connections = 1;
-    let timeout = Duration::from_secs(20);
     let result = run_with_timeout(
         ServerDefect::SlowValidations,
         slow.clone(),
-        timeout,
+        DEADLINE,
         &StopSignal::new(),
     )
     .await;

@@ -16,6 +16,9 @@ use tokio::task::JoinSet;
 
 use crate::fake_cas::{FakeCasConfig, PASSWORD, ServerDefect, TICKET_LIFETIME, USER, start};
 
+/// The time limit for anything that must happen. Only a hang should reach it, however slow the machine is.
+pub const DEADLINE: Duration = Duration::from_secs(120);
+
 pub struct FakeCluster {
     pub folder: tempfile::TempDir,
     pub cluster: PathBuf,
@@ -67,7 +70,7 @@ impl FakeCluster {
 pub fn open_harness(cluster: &Path) -> Harness {
     let cluster = ClusterInfo::read(cluster).unwrap();
     let service = "http://127.0.0.1/app{n}?a=1&b=x%20y";
-    Harness::new(cluster, Duration::from_secs(5), service, 3).unwrap()
+    Harness::new(cluster, DEADLINE, service, 3).unwrap()
 }
 
 pub fn environment() -> RunEnvironment {
@@ -152,7 +155,7 @@ where
 
 /// Waits until there are this many files in a folder of the servers' state.
 pub async fn wait_for_files(folder: &Path, count: usize) {
-    let deadline = clock::monotonic() + Duration::from_secs(20);
+    let deadline = clock::monotonic() + DEADLINE;
     while std::fs::read_dir(folder).map_or(0, Iterator::count) < count {
         assert!(
             clock::monotonic() < deadline,

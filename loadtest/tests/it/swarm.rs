@@ -44,7 +44,7 @@ fn plan(replay_share: f64) -> SwarmPlan {
 fn target(setup: &FakeCluster) -> SwarmTarget {
     let (cluster, own_pid) = (setup.path("cluster.json"), std::process::id());
     let line = format!(
-        "swarm --cluster {cluster} --service http://127.0.0.1/app{{n}}?a=1 --timeout 5 \
+        "swarm --cluster {cluster} --service http://127.0.0.1/app{{n}}?a=1 --timeout 120 \
          --refused-service http://127.0.0.1/refused --pid {own_pid}"
     );
     let options = SwarmTargetArgs::augment_args(clap::Command::new("swarm"));
