@@ -11,64 +11,75 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use crate::password::{SUFFIX, free_address, start_openldap};
-use crate::support::{OLD_PASSWORD, account, issue_certificate, secret, settings};
+use crate::support::{DEADLINE, OLD_PASSWORD, account, issue_certificate, secret, settings};
 
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The hanging server must reach these timeouts and the other must not, so the test waits for them once.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 async fn authenticate(directory: &Directory) -> Result<AuthenticationResult, LdapError> {
     directory.authenticate("ada", &secret(OLD_PASSWORD)).await
 }
 
 #[tokio::test]
+async fn logins_fail_over_when_the_first_server_hangs() {
+    check_failover(TlsMode::Tls).await;
+}
+
+#[tokio::test]
+async fn logins_fail_over_when_the_first_starttls_server_hangs() {
+    check_failover(TlsMode::StartTls).await;
+}
+
 #[expect(
     clippy::disallowed_methods,
     reason = "tells which logins ran into the time-out"
 )]
-async fn logins_fail_over_when_the_first_server_hangs() {
-    for tls_mode in [TlsMode::Tls, TlsMode::StartTls] {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (first, second) = (free_address(), free_address());
-        let tls = issue_certificate(one.path(), first.ip());
-        for file in ["cert.pem", "key.pem"] {
-            std::fs::copy(one.path().join(file), two.path().join(file)).unwrap();
-        }
-        let first_server = start_openldap(one.path(), first, tls_mode, "=xw").await;
-        let _second_server = start_openldap(two.path(), second, tls_mode, "=xw").await;
-        let mut ldap_settings = settings(first, tls_mode, &tls);
-        ldap_settings.servers.push(LdapServer {
-            port: second.port(),
-            ..ldap_settings.servers[0].clone()
-        });
-        ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
-        ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
-        ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
-        let directory = Directory::new(ldap_settings);
-
-        // Concurrent logins fill both pools with connections to the first server.
-        let logins = (0..8).map(|_| {
-            let directory = directory.clone();
-            tokio::spawn(async move { authenticate(&directory).await })
-        });
-        for one in logins.collect::<Vec<_>>() {
-            let response = one.await.unwrap();
-            assert!(
-                matches!(response, Ok(AuthenticationResult::Accepted(..))),
-                "{response:?}"
-            );
-        }
-        first_server.freeze().await;
-        let mut delayed = 0;
-        for number in 0..7 {
-            let started = Instant::now();
-            let response = authenticate(&directory).await;
-            assert!(
-                matches!(response, Ok(AuthenticationResult::Accepted(..))),
-                "{number}: {response:?}"
-            );
-            delayed += usize::from(started.elapsed() >= OPERATION_TIMEOUT);
-        }
-        assert!(delayed <= 1, "{tls_mode:?}: {delayed} logins timed out");
+async fn check_failover(tls_mode: TlsMode) {
+    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (first, second) = (free_address(), free_address());
+    let tls = issue_certificate(one.path(), first.ip());
+    for file in ["cert.pem", "key.pem"] {
+        std::fs::copy(one.path().join(file), two.path().join(file)).unwrap();
     }
+    let first_server = start_openldap(one.path(), first, tls_mode, "=xw").await;
+    let _second_server = start_openldap(two.path(), second, tls_mode, "=xw").await;
+    let mut ldap_settings = settings(first, tls_mode, &tls);
+    ldap_settings.servers.push(LdapServer {
+        port: second.port(),
+        ..ldap_settings.servers[0].clone()
+    });
+    ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
+    ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
+    ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
+    ldap_settings.limits.connect_timeout = CONNECT_TIMEOUT;
+    let directory = Directory::new(ldap_settings);
+
+    // Concurrent logins fill both pools with connections to the first server.
+    let logins = (0..8).map(|_| {
+        let directory = directory.clone();
+        tokio::spawn(async move { authenticate(&directory).await })
+    });
+    for one in logins.collect::<Vec<_>>() {
+        let response = one.await.unwrap();
+        assert!(
+            matches!(response, Ok(AuthenticationResult::Accepted(..))),
+            "{response:?}"
+        );
+    }
+
+    first_server.freeze().await;
+    let mut delayed = 0;
+    for number in 0..7 {
+        let started = Instant::now();
+        let response = authenticate(&directory).await;
+        assert!(
+            matches!(response, Ok(AuthenticationResult::Accepted(..))),
+            "{number}: {response:?}"
+        );
+        delayed += usize::from(started.elapsed() >= OPERATION_TIMEOUT);
+    }
+    assert!(delayed <= 1, "{tls_mode:?}: {delayed} logins timed out");
 }
 
 /// The mock returns `ada` for every search, and accepts the search account. It counts other binds, and never responds
@@ -128,10 +139,20 @@ async fn bind_is_not_retried_after_a_timeout() {
     });
     ldap_settings.account = account("cn=castor");
     ldap_settings.user_search.bases = vec!["dc=example".to_owned()];
-    ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
     let directory = Directory::new(ldap_settings);
+
     for attempts in 1..=2 {
-        let response = authenticate(&directory).await;
+        let directory = directory.clone();
+        let login = tokio::spawn(async move { authenticate(&directory).await });
+        while binds.load(Ordering::SeqCst) < attempts && !login.is_finished() {
+            tokio::task::yield_now().await;
+        }
+
+        tokio::time::pause();
+        tokio::time::advance(DEADLINE).await;
+        tokio::time::resume();
+
+        let response = login.await.unwrap();
         assert!(
             matches!(response, Err(LdapError::OperationTimeout { .. })),
             "{response:?}"

@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::support::{NEW_PASSWORD, account, secret, settings};
+use crate::support::{DEADLINE, NEW_PASSWORD, account, secret, settings};
 use castor_ldap::{
-    ConnectionLimits, Directory, DirectorySettings, Entry, LdapError, PasswordChangeResult,
-    TlsMode, UserLookup,
+    Directory, DirectorySettings, Entry, LdapError, PasswordChangeResult, TlsMode, UserLookup,
 };
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustls::crypto::aws_lc_rs;
@@ -57,18 +56,18 @@ fn tls_without_roots() -> ClientConfig {
         .with_no_client_auth()
 }
 
-async fn look_up(address: SocketAddr) -> Result<UserLookup, LdapError> {
+fn plain_settings(address: SocketAddr) -> DirectorySettings {
     let mut settings = settings(address, TlsMode::Plain, &tls_without_roots().into());
     settings.user_search.bases.push("dc=example".to_owned());
     settings.account = account("cn=castor");
-    look_up_with(settings).await
+    settings
 }
 
-async fn look_up_with(mut settings: DirectorySettings) -> Result<UserLookup, LdapError> {
-    settings.limits = ConnectionLimits {
-        operation_timeout: OPERATION_TIMEOUT,
-        ..ConnectionLimits::default()
-    };
+async fn look_up(address: SocketAddr) -> Result<UserLookup, LdapError> {
+    look_up_with(plain_settings(address)).await
+}
+
+async fn look_up_with(settings: DirectorySettings) -> Result<UserLookup, LdapError> {
     let result = Directory::new(settings).look_up("ada").await;
     if let Err(error) = &result {
         assert!(
@@ -127,7 +126,11 @@ async fn invalid_responses_fail_within_the_timeout() {
         ),
         ("silence", start_mock_server(|_| None).await),
     ] {
-        let response = tokio::time::timeout(10 * OPERATION_TIMEOUT, look_up(address)).await;
+        let mut settings = plain_settings(address);
+        settings.limits.operation_timeout = OPERATION_TIMEOUT;
+
+        // Shorter than the other timeouts of the settings, which must not be what ends the lookup.
+        let response = tokio::time::timeout(DEADLINE / 2, look_up_with(settings)).await;
         match response.unwrap_or_else(|_| panic!("{case} holds it up")) {
             // Two entries are enough to know that the name is not unique.
             Ok(UserLookup::Ambiguous) if case == "entries without end" => {}

@@ -19,8 +19,8 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
-/// Longest time for a server to start or to stop.
-const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit for a server to start, to stop or to respond. Only a hang should reach it, however slow the machine is.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The initial password of every user.
 pub(crate) const OLD_PASSWORD: &str = "Secret-People-1";
@@ -94,7 +94,7 @@ impl ServerProcess {
             }
             true
         };
-        match tokio::time::timeout(PROCESS_TIMEOUT, listens).await {
+        match tokio::time::timeout(DEADLINE, listens).await {
             Ok(true) => Ok(running),
             Ok(false) | Err(_) => Err(fs::read_to_string(log).unwrap()),
         }
@@ -114,9 +114,7 @@ impl ServerProcess {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PROCESS_TIMEOUT, stopped)
-            .await
-            .unwrap();
+        tokio::time::timeout(DEADLINE, stopped).await.unwrap();
     }
 
     /// Signals the whole process group.
@@ -142,6 +140,11 @@ pub(crate) fn settings(
     tls_mode: TlsMode,
     tls: &Arc<ClientConfig>,
 ) -> DirectorySettings {
+    let pool = || PoolSettings {
+        wait_timeout: DEADLINE,
+        ..PoolSettings::default()
+    };
+
     DirectorySettings {
         servers: vec![LdapServer {
             host: address.ip().to_string(),
@@ -149,7 +152,11 @@ pub(crate) fn settings(
             tls_mode,
         }],
         tls: Arc::clone(tls),
-        limits: ConnectionLimits::default(),
+        limits: ConnectionLimits {
+            connect_timeout: DEADLINE,
+            operation_timeout: DEADLINE,
+            ..ConnectionLimits::default()
+        },
         account: None,
         user_search: UserSearch {
             bases: Vec::new(),
@@ -160,8 +167,8 @@ pub(crate) fn settings(
         direct_bind: None,
         attributes: vec!["mail".to_owned()],
         groups: None,
-        search_pool: PoolSettings::default(),
-        bind_pool: PoolSettings::default(),
+        search_pool: pool(),
+        bind_pool: pool(),
     }
 }
 
