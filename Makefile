@@ -19,6 +19,11 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 AS_TESTED := --features rustls/logging,tokio/test-util
 # Builds one program. Selecting a test as well gives the libraries the features that they have in the tests.
 BUILD_BIN := $(CARGO) build --workspace --locked --test tidy --bin
+# The demo and the sets of tests share one build. They compile each crate once, so data for incremental builds would only take
+# time and disk space.
+SHARED_BUILD = CARGO_INCREMENTAL=$${CARGO_INCREMENTAL:-0} CASTOR_REVISION=$(REVISION)
+# What `make test` builds and runs. The load test and the simulators would double its build time.
+UNIT_DOSE := --tests --exclude castor-loadtest --exclude castor-turmoil --exclude castor-sim --exclude castor-mutants
 # One command for all that run the release, so that it is built once.
 RELEASE = CASTOR_REVISION=$(REVISION) .ci/portable $(CARGO) build --release --locked --package castor-node --package castor-loadtest
 RACES := --locked --package castor-engine --features shuttle --lib
@@ -32,7 +37,7 @@ demo: ## three nodes, or NODES=5, behind nginx on loopback, in ./castor-demo; Ct
 	@.ci/can-build demo
 	@.ci/install-tools demo
 	@echo "Building Castor without optimization: 5 to 10 minutes on two cores the first time, then seconds."
-	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
+	$(SHARED_BUILD) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	$(TARGET)/debug/castor demo --dir $(DEMO_DIR) $(if $(NODES),--nodes $(NODES))
 
 .PHONY: check
@@ -40,33 +45,46 @@ check: ## before a commit: formatting, lints and the tests of the libraries; und
 	@CARGO="$(CARGO)" .ci/suites check
 
 .PHONY: test
-test: ## all unit and integration tests, and a short simulation; see README.md for the time
-	@CARGO="$(CARGO)" .ci/suites test
+test: ## the unit and integration tests of the server; see README.md for the time
+	@$(SHARED_BUILD) CARGO="$(CARGO)" .ci/suites test
 
 .PHONY: test-all
-test-all: test ## before a merge: also lints, system tests, the long simulations and faults
-	@CARGO="$(CARGO)" .ci/suites all
+test-all: ## before a merge: all unit and integration tests, lints, system tests, simulations and faults
+	@$(SHARED_BUILD) CARGO="$(CARGO)" .ci/suites all
 
 .PHONY: release-checks
-release-checks: test
-	@CARGO="$(CARGO)" .ci/suites release
+release-checks:
+	@$(SHARED_BUILD) CARGO="$(CARGO)" .ci/suites release
 
 .PHONY: build
 build: ## the programs, and the unit and integration tests
 	$(CARGO) test --workspace --locked --no-run
 
+.PHONY: build-dose
+build-dose:
+	$(CARGO) test --workspace --locked --no-run $(UNIT_DOSE)
+
 .PHONY: quick
 quick:
 	@.ci/nextest quick
 
+# With --doc, cargo ignores `doctest = false`, so the one crate that has examples in its documentation is named here.
 .PHONY: unit
 unit: unit-tools ## unit and integration tests: all, or CRATE=ldap, or TESTS=logout for those with this in their name
 	@CRATE="$(CRATE)" .ci/nextest unit $(TESTS)
-	$(if $(CRATE)$(TESTS),,$(CARGO) test --workspace --locked --doc)
+	$(if $(CRATE)$(TESTS),,$(CARGO) test --locked --package castor-saml --package castor-features --doc)
 
 .PHONY: unit-tools
 unit-tools:
 	@.ci/install-tools unit
+
+.PHONY: unit-dose
+unit-dose: unit-dose-tools
+	@PROPTEST_CASES=16 .ci/nextest unit-dose $(UNIT_DOSE)
+
+.PHONY: unit-dose-tools
+unit-dose-tools:
+	@.ci/install-tools unit-dose
 
 .PHONY: system
 system: install-tools ## real processes: three nodes, nginx, clients of ten kinds, Chromium; all, or TESTS=logout
@@ -152,11 +170,6 @@ sim: ## simulated clusters under faults: SEEDS=200 small ones and THIRTY=2 of th
 	$(BUILD_BIN) castor-sim
 	$(TARGET)/debug/castor-sim $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
 	$(if $(SEED),,$(TARGET)/debug/castor-sim --thirty --seeds $(THIRTY))
-
-.PHONY: sim-dose
-sim-dose:
-	$(BUILD_BIN) castor-sim
-	$(TARGET)/debug/castor-sim --seeds 8
 
 .PHONY: mutants
 mutants: ## plants one defect after another in the engine; the simulation must find each
