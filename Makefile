@@ -8,7 +8,6 @@ DEMO_DIR ?= castor-demo
 FAULTS ?= all
 SEEDS ?= 200
 THIRTY ?= 2
-TURMOIL_SEEDS ?= 10
 # The revision of programs that leave this checkout. Unlike that of node/build.rs, it marks uncommitted changes.
 REVISION = $(or $(CASTOR_REVISION),$(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 # The OIDC clients of `.ci/run`: those that run on Debian 12, in three languages.
@@ -220,9 +219,13 @@ races: ## what threads share, under 6,000 schedules a check; kills every mutant
 	$(CARGO) test $(RACES) -- races::
 
 .PHONY: turmoil
-turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SEEDS=10, or SEED=n to replay one
+turmoil: ## whole nodes under simulated faults: a dose, or RUN="security --seed 7 --trace"
 	$(BUILD_BIN) castor-turmoil
-	$(TARGET)/debug/castor-turmoil $(if $(SEED),--seed $(SEED) --trace,--seeds $(TURMOIL_SEEDS))
+	$(TARGET)/debug/castor-turmoil $(RUN)
+
+.PHONY: turmoil-long
+turmoil-long: ## the same with optimization, for many seeds: RUN="security --minutes 60"
+	$(CARGO) run --locked --profile simulation --package castor-turmoil -- $(RUN)
 
 .PHONY: fuzz
 fuzz: ## libFuzzer on every decoder: FUZZ_SECONDS=20 each, FUZZ_ONLY="form frame"; exits 1 on a finding

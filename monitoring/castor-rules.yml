@@ -338,6 +338,23 @@ groups:
           description: "A counter of {{ or $labels.name $labels.instance }} that must stay 0 has risen."
           runbook_url: docs/reference/alerts.md#castorfault
 
+      ## A [background task](../internals/tasks.md) has panicked or ended, which is a bug. The node restarts it, and is `degraded` until it has
+      ## run for five minutes. The log has the cause: report it. If the task keeps failing on all nodes, changes of definitions, settings
+      ## and accounts may not take effect. Undo the last change.
+      - alert: CastorTaskFailed
+        expr: |
+          (
+            increase(castor_task_failures_total[1h]) > 0
+            or (castor_task_failures_total unless castor_task_failures_total offset 1h) > 0
+          )
+          * on (job, instance) group_left (name) instance:castor_node:info
+        labels:
+          severity: warning
+        annotations:
+          summary: A background task of a Castor node has failed.
+          description: "The task {{ $labels.task }} of {{ or $labels.name $labels.instance }} has failed within the last hour."
+          runbook_url: docs/reference/alerts.md#castortaskfailed
+
       ## The clock of this host differs from all others. This affects logs and certificates, but not sessions.
       ## [Check time synchronization](../operating/troubleshooting.md#a-clock-is-wrong) with `timedatectl`.
       # The host whose clock is wrong differs from all others; each of those differs from one.
@@ -387,6 +404,7 @@ groups:
       ## | A [directory](../operating/directory.md#failover-and-outages) has been unusable since the node started, or does not return many logged-in users | | Check the setting that `castor status` names. If the users were removed on purpose, run `castor sessions end` for them |
       ## | SAML metadata cannot be refreshed | | See [CastorSamlMetadataNotRenewed](#castorsamlmetadatanotrenewed) |
       ## | The journal cannot be written | Sessions would not survive a crash of all nodes | See [CastorJournalNotCurrent](#castorjournalnotcurrent) |
+      ## | A background task keeps failing | Its work is delayed or not done | See [CastorTaskFailed](#castortaskfailed) |
       - alert: CastorDegraded
         expr: |
           (castor_degraded == 1)
@@ -396,7 +414,7 @@ groups:
           severity: warning
         annotations:
           summary: A Castor node is running with incomplete data.
-          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, runs without a directory, or cannot write its journal."
+          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, runs without a directory, cannot write its journal, or has a failing task."
           runbook_url: docs/reference/alerts.md#castordegraded
 
       ## The [session journal](../operating/journal.md) is on, but sessions would not survive a crash of all nodes. Logins still work.

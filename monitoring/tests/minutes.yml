@@ -152,6 +152,20 @@ tests:
           - {labels: '{alertname="CastorFault",severity="warning"}', value: 3}
       - {eval_time: 80m, expr: *firing, exp_samples: []}
 
+  - name: background tasks fail
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x200'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x200'}
+      - {series: 'castor_task_failures_total{job="castor",instance="a",task="voters"}', values: '0+0x200'}
+      - {series: 'castor_task_failures_total{job="castor",instance="a",task="reload"}', values: '0+0x69 1+0x130'}
+      # This one has failed before its first scrape.
+      - {series: 'castor_task_failures_total{job="castor",instance="a",task="directory_checks"}', values: '_x70 1+0x130'}
+    promql_expr_test:
+      - {eval_time: 65m, expr: *firing, exp_samples: []}
+      - {eval_time: 75m, expr: *firing, exp_samples: [{labels: '{alertname="CastorTaskFailed",severity="warning"}', value: 2}]}
+      - {eval_time: 140m, expr: *firing, exp_samples: []}
+
   - name: the clock of one host of three is wrong
     interval: 1m
     input_series:

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
+use crate::app::host::Host;
 use crate::app::{App, AppError};
 use castor_commands::{CommandError, CommandResult};
 use castor_config::{self as config, ConfigSources, LoadedConfig};
@@ -12,7 +13,6 @@ use castor_ops::lifecycle::Signals;
 use castor_ops::logging::{self, Logging};
 use castor_preflight::problem::StartupProblem;
 use castor_preflight::{self as preflight, problem};
-use castor_util::clock::{Clock, Rng};
 
 /// Waits before rechecking invalid files, which may still be being written.
 #[expect(
@@ -56,10 +56,10 @@ pub fn run(sources: ConfigSources) -> CommandResult {
 
 fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
     disable_huge_pages();
-    let (clock, rng) = (Clock::system(), Rng::system());
-    let inputs = preflight::check(loaded.clone(), &clock, &rng).or_else(|_| {
+    let host = Host::system(logging);
+    let inputs = preflight::check(loaded.clone(), &host.clock, &host.rng).or_else(|_| {
         pause_before_retry();
-        preflight::check(loaded, &clock, &rng)
+        preflight::check(loaded, &host.clock, &host.rng)
     });
     let inputs = inputs.map_err(|problems| startup_failure(&problems))?;
     for warning in preflight::warnings(&inputs.loaded) {
@@ -74,7 +74,7 @@ fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
         let signals = Signals::listen().map_err(|error| {
             AppError::Failed(format!("cannot install signal handlers: {error}"))
         })?;
-        let app = App::start(inputs, Some(logging), clock, rng).await?;
+        let app = App::start(inputs, host).await?;
         app.run(signals).await
     });
     // Tasks that wait for a blocking operation must not delay the exit.

@@ -28,6 +28,7 @@ use arc_swap::ArcSwap;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 use castor_util::clock::Clock;
+use castor_util::panics::PanicRelay;
 use line::StaticFields;
 use recent::{EventBuffer, RingBuffer};
 use sink::{AuditSink, SinkContext};
@@ -448,6 +449,7 @@ pub fn start_with_spool(
             pending_gauge,
             spool,
             spool_loaded: Arc::default(),
+            panics: PanicRelay::default(),
         },
         reopen: Arc::default(),
         started_at: clock.timestamp(),
@@ -507,12 +509,18 @@ impl Audit {
         };
         // The previous thread ends when it has drained its queue.
         let (handover_tx, previous) = sync_channel(1);
+        let panics = self.panics().clone();
         let thread = std::thread::Builder::new().name("audit".to_owned());
         let thread = thread.spawn(move || {
             writer.handover = previous.recv().ok().flatten();
-            writer.await_handover();
-            // The receiver is gone only if the process is shutting down.
-            let _ = unsent_tx.send(writer.run(&receiver));
+            panics.restart_on_panic(|| {
+                writer.await_handover();
+                writer.run(&receiver);
+            });
+            if let Some(unsent) = panics.catch(|| writer.sink.finish()) {
+                // The receiver is gone only if the process is shutting down.
+                let _ = unsent_tx.send(unsent);
+            }
         });
         thread.map_err(AuditError::Thread)?;
         inner.queue.store(Arc::new(queue));
@@ -520,6 +528,11 @@ impl Audit {
         let previous = output.replace(ActiveOutput { config, unsent });
         let _ = handover_tx.send(previous.map(|previous| previous.unsent));
         Ok(())
+    }
+
+    /// Returns the panics of the audit threads. They continue with their queues.
+    pub fn panics(&self) -> &PanicRelay {
+        &self.0.sink_context.panics
     }
 
     /// Records an event. Never blocks.

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::connection::{ACK_TIMEOUT, Collector, CollectorConnection};
 use castor_util::clock::monotonic;
+use castor_util::panics::PanicRelay;
 
 /// After an orderly close, events older than this are considered stored: a process that exits with
 /// unread data resets the connection instead.
@@ -89,6 +90,7 @@ impl RemoteSink {
         gauge: IntGauge,
         spool: Option<PathBuf>,
         spooled: &[String],
+        panics: PanicRelay,
     ) -> io::Result<Self> {
         let queue = Arc::new(SendQueue {
             state: Mutex::default(),
@@ -103,7 +105,7 @@ impl RemoteSink {
         }
         std::thread::Builder::new()
             .name("audit-send".to_owned())
-            .spawn(move || queue.run(&collector))?;
+            .spawn(move || panics.restart_on_panic(|| queue.run(&collector)))?;
         Ok(remote)
     }
 
@@ -207,6 +209,9 @@ impl SendQueue {
     }
 
     fn run(&self, collector: &Collector) {
+        // A previous run that panicked has lost its connection.
+        self.requeue_unconfirmed(false);
+
         let mut connection: Option<CollectorConnection> = None;
         let mut is_down = false;
         while let Some(batch) = self.next_batch() {

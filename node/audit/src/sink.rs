@@ -21,6 +21,7 @@ use super::AuditError;
 use super::connection::Collector;
 use super::remote::{RemoteSink, UnsentEvents, read_spool};
 use castor_config::types::{AuditOutput, SyslogTarget};
+use castor_util::panics::PanicRelay;
 
 /// Facility authpriv, severity informational.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
@@ -43,6 +44,8 @@ pub(super) struct SinkContext {
     pub(super) spool: Option<PathBuf>,
     /// Whether an output has already loaded the spool file of an earlier process.
     pub(super) spool_loaded: Arc<AtomicBool>,
+    /// Receives the panics of the writer and the sender.
+    pub(super) panics: PanicRelay,
 }
 
 pub(super) enum AuditSink {
@@ -110,7 +113,9 @@ impl AuditSink {
                 }
                 _ => Vec::new(),
             };
-            let remote = RemoteSink::start(collector, config.queue, gauge, spool, &spooled)?;
+            let panics = context.panics.clone();
+            let remote =
+                RemoteSink::start(collector, config.queue, gauge, spool, &spooled, panics)?;
             return Ok(Self::Remote(remote));
         }
         let mut syslog = DatagramSyslog {

@@ -228,6 +228,7 @@ fn full_disk_stays_failed_until_line_is_flushed() {
     std::os::unix::fs::symlink("/dev/full", &path).unwrap();
     config.file = Some(path.clone());
     let context = SinkContext {
+        panics: PanicRelay::default(),
         host: "cas1".to_owned(),
         pending_gauge: IntGauge::new("waiting", "None.").unwrap(),
         spool: None,

@@ -64,9 +64,8 @@ impl AuditWriter {
         }
     }
 
-    /// Writes until the audit log is closed or reconfigured. Returns the events that could not be
-    /// written.
-    pub(super) fn run(mut self, queue: &Receiver<WriterMessage>) -> UnsentEvents {
+    /// Writes until the audit log is closed or reconfigured.
+    pub(super) fn run(&mut self, queue: &Receiver<WriterMessage>) {
         let mut busy = false;
         loop {
             let message = match queue.try_recv() {
@@ -91,13 +90,10 @@ impl AuditWriter {
                     match next {
                         Ok(message) => message,
                         Err(RecvTimeoutError::Timeout) => continue,
-                        Err(RecvTimeoutError::Disconnected) => return self.sink.finish(),
+                        Err(RecvTimeoutError::Disconnected) => return,
                     }
                 }
-                Err(TryRecvError::Disconnected) => {
-                    self.flush();
-                    return self.sink.finish();
-                }
+                Err(TryRecvError::Disconnected) => return self.flush(),
             };
             if self.reopen.swap(false, Ordering::AcqRel)
                 && let Err(error) = self.sink.reopen()

@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 use crate::PasswordVersion;
 use crate::hash_memory::HashMemoryLimiter;
 use castor_util::clock::{self, Rng};
+use castor_util::panics::PanicRelay;
 use castor_util::shedding::{QueueLimits, SheddingMetrics, SheddingQueue};
 
 /// Default cost: 19 MiB, 2 passes, 1 lane.
@@ -266,6 +267,7 @@ pub struct HashPool {
     /// `None` if checks run on the calling thread.
     queue: Option<Arc<JobQueue>>,
     cpu_time: Counter,
+    panics: PanicRelay,
 }
 
 impl Drop for HashPool {
@@ -303,6 +305,10 @@ impl HashPool {
         queue: usize,
         memory: u64,
     ) -> std::io::Result<Self> {
+        if castor_util::blocking::is_simulated() {
+            return Ok(Self::inline());
+        }
+
         let budget = Arc::new(HashMemoryLimiter::new(memory));
         let threads = threads.clamp(1, MAX_THREADS);
         let limits = QueueLimits {
@@ -317,13 +323,16 @@ impl HashPool {
         let pool = Self {
             queue: Some(Arc::clone(&queue)),
             cpu_time: new_cpu_counter(),
+            panics: PanicRelay::default(),
         };
         for index in 0..threads {
             let (queue, budget) = (Arc::clone(&queue), Arc::clone(&budget));
             let cpu_time = pool.cpu_time.clone();
+            let panics = pool.panics.clone();
+            let work = move || run_worker(&queue, &cpu_time, &budget);
             Builder::new()
                 .name(format!("password-{index}"))
-                .spawn(move || run_worker(&queue, &cpu_time, &budget))?;
+                .spawn(move || panics.restart_on_panic(work))?;
         }
         Ok(pool)
     }
@@ -333,8 +342,8 @@ impl HashPool {
     pub fn inline() -> Self {
         Self {
             queue: None,
-
             cpu_time: new_cpu_counter(),
+            panics: PanicRelay::default(),
         }
     }
 
@@ -356,6 +365,12 @@ impl HashPool {
         }
     }
 
+    /// Returns the panics of the workers. The affected check fails as under overload, and the
+    /// worker continues with the next.
+    pub fn panics(&self) -> &PanicRelay {
+        &self.panics
+    }
+
     /// Returns the counter `castor_authn_hash_cpu_seconds_total`.
     pub fn cpu_time(&self) -> &Counter {
         &self.cpu_time
@@ -372,10 +387,8 @@ impl HashPool {
         password: Zeroizing<String>,
     ) -> Result<bool, HashPoolBusyError> {
         let Some(queue) = &self.queue else {
-            let password = password.as_bytes();
-            return Ok(measure_cpu(&self.cpu_time, || {
-                stored.verify_with_memory(password, &mut Vec::new())
-            }));
+            // The CPU time is not counted, because it would differ between two runs of a seed.
+            return Ok(stored.verify_with_memory(password.as_bytes(), &mut Vec::new()));
         };
         let (reply, result) = oneshot::channel();
         let job = HashJob {
@@ -531,6 +544,39 @@ pub(crate) mod tests {
             busy >= 1 && answered >= 1,
             "{busy} busy, {answered} answered"
         );
+    }
+
+    struct PanickingVerifier;
+
+    impl PasswordVerifier for PanickingVerifier {
+        fn memory_kib(&self) -> u64 {
+            64
+        }
+
+        fn verify_with_memory(&self, _: &[u8], _: &mut Vec<Block>) -> bool {
+            panic!("the check fails")
+        }
+    }
+
+    #[tokio::test]
+    async fn worker_survives_a_panic_and_reports_it() {
+        let pool = HashPool::start_with_memory_limit(1, 1, 64 << 10).unwrap();
+        let cheap = Argon2Cost {
+            memory_kib: 64,
+            passes: 1,
+            lanes: 1,
+        };
+        let stored = Arc::new(StoredHash::dummy(cheap, &Rng::seeded(2)));
+        let password = || "x".to_owned().into();
+
+        let failed = pool.verify(Arc::new(PanickingVerifier), password()).await;
+        let next = pool.verify(stored, password()).await;
+
+        assert!(matches!(
+            (failed, next),
+            (Err(HashPoolBusyError), Ok(false))
+        ));
+        assert!(tokio::spawn(pool.panics().clone().forward()).await.is_err());
     }
 
     #[test]

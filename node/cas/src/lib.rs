@@ -37,14 +37,16 @@ use axum::routing::{MethodRouter, get, post};
 use http::StatusCode;
 
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::target::ProtocolAdapter;
 use castor_web::paths::{
     LOGOUT, P3_PROXY_VALIDATE, P3_SERVICE_VALIDATE, PROXY, PROXY_VALIDATE, REST_TICKET,
     REST_TICKETS, REST_USERS, SAML_VALIDATE, SERVICE_VALIDATE, VALIDATE,
 };
 
-/// Lets CAS services use the login page. It accepts every `service` parameter, so register it last.
-pub fn register(sso: Sso) -> Sso {
-    sso.with_protocol(login::CasProtocol)
+/// Returns the adapter through which CAS services use the login page. It accepts every `service`
+/// parameter, so it must be the last one.
+pub fn adapter() -> Box<dyn ProtocolAdapter> {
+    Box::new(login::CasProtocol)
 }
 
 /// Returns the routes of the CAS endpoints.

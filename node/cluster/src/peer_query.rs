@@ -17,6 +17,7 @@ use castor_replication::engine::PeerStatus;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
 const GOSSIP_PREFIX: &str = "answers";
@@ -38,7 +39,9 @@ struct QueryEnvelope<'a> {
 #[derive(Clone)]
 pub struct PeerQueries {
     handle: ReplicationHandle,
-    links: Option<Arc<NetworkHandle>>,
+    links: Arc<NetworkHandle>,
+    /// The queue outlives a run of [`Self::serve`], so that a restart loses no query.
+    incoming: Arc<Mutex<Option<mpsc::Receiver<IncomingQuery>>>>,
     handlers: Arc<RwLock<HashMap<&'static str, QueryHandler>>>,
 }
 
@@ -49,26 +52,27 @@ impl std::fmt::Debug for PeerQueries {
 }
 
 impl PeerQueries {
-    /// Creates the client. Without `links`, every query fails. Register handlers with
-    /// [`Self::register`], and then call [`Self::start`].
-    pub fn new(handle: ReplicationHandle, links: Option<Arc<NetworkHandle>>) -> Self {
+    /// Creates the client. Register handlers with [`Self::register`], and then run [`Self::serve`].
+    pub fn new(handle: ReplicationHandle, links: Arc<NetworkHandle>) -> Self {
         Self {
+            incoming: Arc::new(Mutex::new(handle.board().take_queries())),
             handle,
             links,
             handlers: Arc::default(),
         }
     }
 
-    /// Starts handling queries, including those queued since startup.
-    pub fn start(&self) {
-        if let Some(mut incoming) = self.handle.board().take_queries() {
-            let handlers = Arc::clone(&self.handlers);
-            tokio::spawn(async move {
-                while let Some(query) = incoming.recv().await {
-                    // Use a separate task, because a handler may be slow.
-                    tokio::spawn(dispatch(Arc::clone(&handlers), query));
-                }
-            });
+    /// Handles the queries of the peers, including those queued since startup. Only the first client
+    /// of a replica receives them.
+    pub async fn serve(self) {
+        let mut incoming = self.incoming.lock().await;
+        let Some(incoming) = incoming.as_mut() else {
+            return;
+        };
+
+        while let Some(query) = incoming.recv().await {
+            // Use a separate task, because a handler may be slow.
+            tokio::spawn(dispatch(Arc::clone(&self.handlers), query));
         }
     }
 
@@ -129,8 +133,7 @@ impl PeerQueries {
             query: &query,
         };
         let envelope = serde_json::to_vec(&envelope).map_err(|_| PeerQueryError::TooLarge)?;
-        let links = self.links.as_ref().ok_or(PeerQueryError::NoLink)?;
-        let response = links.query(node, &envelope, timeout).await?;
+        let response = self.links.query(node, &envelope, timeout).await?;
         serde_json::from_slice(&response).map_err(|_| PeerQueryError::Refused)
     }
 

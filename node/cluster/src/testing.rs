@@ -93,7 +93,7 @@ impl TestCluster {
         let cluster = cluster.await.unwrap();
         self.seeds.push(cluster.advertise().to_string());
         let handle = cluster.handle().clone();
-        let queries = PeerQueries::new(handle.clone(), Some(Arc::clone(cluster.network())));
+        let queries = PeerQueries::new(handle.clone(), Arc::clone(cluster.network()));
         let state = &config.node.state_folder;
         let stored = documents::LocalDocuments::open(state, self.name, now, false).unwrap();
         let live = LiveConfig::new(config);
@@ -105,16 +105,20 @@ impl TestCluster {
             rng: Rng::system(),
             transition_check: Arc::new(|_| documents::ServiceTransitions::new()),
         };
-        let documents = Documents::start(deps, &registry).unwrap();
+        let documents = Documents::new(deps, &registry).unwrap();
         documents.set_validator(SAML_KEY, Arc::new(validate_plaintext));
-        queries.start();
         let deps = keys::KeyManagerDeps {
             handle,
             live,
             rng: Rng::system(),
-            documents: Some(documents.clone()),
+            documents: documents.clone(),
         };
-        let key_manager = KeyManager::start(keys, deps, &registry).unwrap();
+        let key_manager = KeyManager::new(keys, deps, &registry).unwrap();
+
+        tokio::spawn(queries.clone().serve());
+        tokio::spawn(documents.clone().run_anti_entropy());
+        tokio::spawn(documents.clone().finish_refill());
+        tokio::spawn(key_manager.clone().run());
         TestClusterNode {
             cluster,
             documents,

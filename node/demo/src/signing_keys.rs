@@ -41,7 +41,7 @@ pub(super) async fn create_missing(client: &DemoClient, nodes: &[NodeFiles]) -> 
     };
     let generate = async || {
         let generated =
-            tokio::task::spawn_blocking(|| generate_signing_key(KEY_BITS, VALIDITY_DAYS)).await?;
+            castor_util::blocking::spawn(|| generate_signing_key(KEY_BITS, VALIDITY_DAYS)).await?;
         generated.map_err(|failure| anyhow!("{failure:?}"))
     };
     let saml = call(Method::GET, "/admin/v1/saml", Bytes::new()).await?;

@@ -23,6 +23,9 @@ pub enum JournalError {
     /// A file was deleted or replaced while it was open.
     #[error("its files were deleted or replaced")]
     Removed,
+    /// A bug has interrupted the request.
+    #[error("its thread has panicked")]
+    Panicked,
     /// SQLite has failed.
     #[error(transparent)]
     Database(#[from] rusqlite::Error),

@@ -9,54 +9,109 @@ use castor_replication::driver::{JournalJob, ReplicationHandle};
 use castor_replication::engine::{
     FoundJournal, JournalRequest, JournalResponse, WriteOutcome, WriteScope,
 };
+use castor_util::blocking;
 use castor_util::clock::Rng;
+use castor_util::panics::PanicRelay;
+use tokio::sync::mpsc;
 
 use crate::journal::{Journal, WriteSource};
 use crate::{JournalError, JournalFolder};
 
 /// Starts the thread that stores the journal in the folder `path`. It ends with replication.
 ///
+/// Returns the panics of the thread. Each fails its request as a disk error does.
+///
 /// # Errors
 /// Fails if the thread cannot be started, or is already running.
-pub fn spawn(path: PathBuf, handle: ReplicationHandle, rng: Rng) -> std::io::Result<()> {
+pub fn spawn(path: PathBuf, handle: ReplicationHandle, rng: Rng) -> std::io::Result<PanicRelay> {
     let mut jobs = handle
         .take_journal_jobs()
         .ok_or(std::io::ErrorKind::AlreadyExists)?;
+    let panics = PanicRelay::default();
     let mut worker = Worker {
         path,
         handle,
         rng,
+        panics: panics.clone(),
         journal: None,
         folder: None,
         has_failed: false,
     };
+    if blocking::is_simulated() {
+        tokio::spawn(run_simulated(worker, jobs));
+        return Ok(panics);
+    }
+
     let run = move || {
-        while let Some(job) = jobs.blocking_recv() {
-            worker.run(job);
+        while let Some(JournalJob { request, responses }) = jobs.blocking_recv() {
+            worker.run(request, |response| {
+                match responses.blocking_send(response) {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(_) => ControlFlow::Break(()),
+                }
+            });
         }
     };
     std::thread::Builder::new()
         .name("journal".into())
-        .spawn(run)
-        .map(drop)
+        .spawn(run)?;
+    Ok(panics)
+}
+
+/// Performs the requests without a thread. It cannot block until the engine has taken a response,
+/// so it collects the responses to each request first.
+async fn run_simulated(mut worker: Worker, mut jobs: mpsc::Receiver<JournalJob>) {
+    while let Some(JournalJob { request, responses }) = jobs.recv().await {
+        let performed = blocking::spawn(move || {
+            let mut collected = Vec::new();
+            worker.run(request, |response| {
+                collected.push(response);
+                ControlFlow::Continue(())
+            });
+            (worker, collected)
+        });
+        let Ok((returned, collected)) = performed.await else {
+            return;
+        };
+
+        worker = returned;
+        for response in collected {
+            // The engine may have been replaced.
+            let _ = responses.send(response).await;
+        }
+    }
 }
 
 struct Worker {
     path: PathBuf,
     handle: ReplicationHandle,
     rng: Rng,
+    panics: PanicRelay,
     journal: Option<Journal>,
     folder: Option<Arc<JournalFolder>>,
     has_failed: bool,
 }
 
 impl Worker {
-    fn run(&mut self, JournalJob { request, responses }: JournalJob) {
-        let send = |response| match responses.blocking_send(response) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
-        };
-        let result = match (request, &self.journal) {
+    fn run(
+        &mut self,
+        request: JournalRequest,
+        mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
+    ) {
+        let panics = self.panics.clone();
+        let result = panics.catch(|| self.perform(request, &mut send));
+        let result = result.unwrap_or(Err(JournalError::Panicked));
+
+        // The engine may have been replaced. Its successor opens the journal again.
+        let _ = send(result.unwrap_or_else(|error| self.invalidate(&error)));
+    }
+
+    fn perform(
+        &mut self,
+        request: JournalRequest,
+        mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
+    ) -> Result<JournalResponse, JournalError> {
+        match (request, &self.journal) {
             (JournalRequest::Open, _) => self.open().map(JournalResponse::Opened),
             (JournalRequest::Write(header, scope), _) => {
                 self.write(header, scope).map(JournalResponse::Written)
@@ -67,9 +122,7 @@ impl Worker {
                     send(JournalResponse::Entries { entries, percent })
                 })
                 .map(|()| JournalResponse::Loaded),
-        };
-        // The engine may have been replaced. Its successor opens the journal again.
-        let _ = send(result.unwrap_or_else(|error| self.invalidate(&error)));
+        }
     }
 
     fn lock_folder(&mut self) -> Result<Arc<JournalFolder>, JournalError> {

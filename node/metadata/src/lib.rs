@@ -31,6 +31,7 @@ use castor_cluster::documents::Documents;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::saml::{MetadataSource, SpSettings};
 use castor_services::{RegisteredService, ServiceRegistry};
+use castor_util::panics::PanicRelay;
 
 use attempts::FetchAttempts;
 use cache::CachedMetadata;
@@ -64,10 +65,11 @@ pub struct MetadataResolver(Arc<Inner>);
 struct Inner {
     feeds: ArcSwap<HashMap<MetadataFeed, Arc<FeedState>>>,
     duplicates: ArcSwap<DuplicateDefinitions>,
-    fetcher: Option<MetadataFetcher>,
+    fetcher: MetadataFetcher,
     attempts: FetchAttempts,
     /// Limits the number of concurrent downloads.
     downloads: Semaphore,
+    download_panics: PanicRelay,
     query_lane: LaneState,
     bulk_lane: LaneState,
 }
@@ -174,27 +176,20 @@ pub(crate) fn matching_definitions(
     })
 }
 
-impl Default for MetadataResolver {
-    fn default() -> Self {
-        Self::new(None)
-    }
-}
-
 impl MetadataResolver {
-    /// Creates a resolver. Without a fetcher, only local metadata is available.
-    pub fn new(fetcher: Option<MetadataFetcher>) -> Self {
+    /// Creates a resolver, and registers its handler for peer queries.
+    pub fn new(fetcher: MetadataFetcher) -> Self {
         let inner = Arc::new(Inner {
             feeds: ArcSwap::default(),
             duplicates: ArcSwap::default(),
             fetcher,
             attempts: FetchAttempts::default(),
             downloads: Semaphore::new(network::MAX_CONCURRENT_DOWNLOADS),
+            download_panics: PanicRelay::default(),
             query_lane: LaneState::default(),
             bulk_lane: LaneState::default(),
         });
-        if let Some(fetcher) = &inner.fetcher {
-            fetcher.register_peer_query(Arc::downgrade(&inner));
-        }
+        inner.fetcher.register_peer_query(Arc::downgrade(&inner));
         Self(inner)
     }
 
@@ -206,13 +201,18 @@ impl MetadataResolver {
         }
     }
 
-    /// Returns the cluster's document store, if there is one.
-    pub fn documents(&self) -> Option<&Documents> {
-        Some(&self.0.fetcher.as_ref()?.documents)
+    /// Returns the relay for the panics of downloads, which run in tasks of their own.
+    pub fn download_panics(&self) -> &PanicRelay {
+        &self.0.download_panics
     }
 
-    fn documents_version(&self) -> Option<u128> {
-        Some(*self.documents()?.subscribe().borrow())
+    /// Returns the cluster's document store.
+    pub fn documents(&self) -> &Documents {
+        &self.0.fetcher.documents
+    }
+
+    fn documents_version(&self) -> u128 {
+        *self.documents().subscribe().borrow()
     }
 
     /// Reloads the metadata if the cluster documents have changed, or waits for a reload in
@@ -226,7 +226,7 @@ impl MetadataResolver {
 
     fn catch_up_lane(&self, lane: ReloadLane, services: &ServiceRegistry, now: Timestamp) {
         let state = self.lane_state(lane);
-        let is_behind = || *state.loaded_version() != self.documents_version();
+        let is_behind = || *state.loaded_version() != Some(self.documents_version());
         if is_behind() {
             run_blocking(|| {
                 let _guard = state.reload_lock.lock();
@@ -247,7 +247,8 @@ impl MetadataResolver {
     /// The caller must hold the lane's `reload_lock`, so that an older state cannot replace a newer
     /// one.
     fn reload_lane(&self, lane: ReloadLane, services: &ServiceRegistry, now: Timestamp) {
-        let (documents, latest) = (self.documents(), self.documents_version());
+        let documents = self.documents();
+        let latest = self.documents_version();
         let snapshot = services.snapshot();
         let mut services_by_feed: HashMap<MetadataFeed, Vec<Arc<RegisteredService>>> =
             HashMap::new();
@@ -261,9 +262,7 @@ impl MetadataResolver {
                     .push(Arc::clone(service));
             }
         }
-        if lane == ReloadLane::Bulk
-            && let Some(documents) = documents
-        {
+        if lane == ReloadLane::Bulk {
             let duplicates = DuplicateDefinitions::find(&snapshot, &documents.versions().read());
             self.0.duplicates.store(Arc::new(duplicates));
         }
@@ -310,7 +309,7 @@ impl MetadataResolver {
             let merged = merged.map(|(feed, state)| (feed.clone(), Arc::clone(state)));
             merged.collect::<HashMap<_, _>>()
         });
-        *self.lane_state(lane).loaded_version() = latest;
+        *self.lane_state(lane).loaded_version() = Some(latest);
     }
 
     /// Returns whether any definition uses an MDQ server.

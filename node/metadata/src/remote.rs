@@ -18,13 +18,12 @@ const RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// Loads the changed cache entries of a feed.
 pub(crate) fn reload(
     feed: &MetadataFeed,
-    documents: Option<&Documents>,
+    documents: &Documents,
     old_state: Option<&FeedState>,
     now: Timestamp,
     filter: impl Fn(&str) -> bool + Sync,
 ) -> FeedState {
-    let entries = documents.map(|documents| feed.cached_entries(&documents.versions().read()));
-    let mut entries = entries.unwrap_or_default();
+    let mut entries = feed.cached_entries(&documents.versions().read());
     let mut state = FeedState {
         is_mdq: feed.is_mdq(),
         ..FeedState::default()
@@ -62,7 +61,7 @@ pub(crate) fn reload(
             // Accept an MDQ response only for the SP that was requested.
             let is_selected =
                 |id: &str| filter(id) && feed.url_for(id).as_ref() == Some(&cached.url);
-            let text = documents.and_then(|documents| cached.load_text(documents.versions()));
+            let text = cached.load_text(documents.versions());
             is_complete = text.is_some();
             let text = text.ok_or(FeedError::NotReplicated)?;
             feed.load_entities(&text, cached.extract.as_ref(), now, is_selected)

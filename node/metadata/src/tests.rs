@@ -14,6 +14,10 @@ use serde_json::{Value, json};
 
 use super::*;
 use castor_cluster::documents::SERVICE;
+use castor_cluster::testing::{TestCluster, TestClusterNode};
+use castor_config::{Config, LiveConfig};
+use castor_ops::metrics::Metrics;
+use castor_outbound::{OutboundClient, OutboundMetrics, OutboundTrust};
 use castor_services::definition::DefinitionReport;
 use castor_services::registry::RegistrySnapshot;
 use castor_util::clock::Clock;
@@ -100,6 +104,48 @@ pub(crate) fn sign_metadata(xml: CanonicalXml, (key, certificate): (&str, &str))
     sign(xml, &credential).unwrap().into_text()
 }
 
+/// Builds a resolver on `node`. `ca_file` has the CAs to trust.
+pub(crate) fn build_resolver(
+    node: &TestClusterNode,
+    config: Config,
+    ca_file: Option<&Path>,
+) -> MetadataResolver {
+    let metrics = Metrics::new(1).unwrap();
+    let outbound = OutboundClient::new(
+        LiveConfig::new(config),
+        OutboundTrust::load(ca_file).unwrap(),
+        OutboundMetrics::register(metrics.registry()).unwrap(),
+    );
+
+    MetadataResolver::new(MetadataFetcher {
+        outbound,
+        documents: node.documents.clone(),
+        peers: node.queries.clone(),
+        node: node.cluster.handle().node().clone(),
+        fetches: metrics.saml_metadata_fetches,
+    })
+}
+
+/// A cluster of one node that has no documents yet.
+struct SingleNode {
+    node: TestClusterNode,
+    _folder: tempfile::TempDir,
+}
+
+impl SingleNode {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        Self {
+            node: TestCluster::new("test", 1).start("n1", folder.path()).await,
+            _folder: folder,
+        }
+    }
+
+    fn new_resolver(&self) -> MetadataResolver {
+        build_resolver(&self.node, Config::defaults().unwrap(), None)
+    }
+}
+
 fn acs_url(
     resolver: &MetadataResolver,
     services: &ServiceRegistry,
@@ -114,13 +160,14 @@ fn registry_for_file(path: &Path, extra: Value) -> ServiceRegistry {
     ServiceRegistry::new(snapshot(&[definition(1, "https://.*", &location, extra)]))
 }
 
-#[test]
-fn replacing_signer_invalidates_metadata() {
+#[tokio::test]
+async fn replacing_signer_invalidates_metadata() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let [file, certificate] = ["all.xml", "signer.crt"].map(|name| folder.path().join(name));
     let signer = format!("file:{}", certificate.display());
     let services = registry_for_file(&file, json!({ "metadataSignatureLocation": signer }));
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     let text = sign_metadata(
         federation_metadata(&[WIKI], "https://a.example.org/", 5),
         SIGNER,
@@ -143,8 +190,9 @@ fn replacing_signer_invalidates_metadata() {
     assert!(acs_url(&resolver, &services, WIKI).is_err());
 }
 
-#[test]
-fn metadata_is_verified_only_with_configured_certificate() {
+#[tokio::test]
+async fn metadata_is_verified_only_with_configured_certificate() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let [file, certificate] = ["all.xml", "signer.crt"].map(|name| folder.path().join(name));
     let text = sign_metadata(
@@ -155,10 +203,8 @@ fn metadata_is_verified_only_with_configured_certificate() {
     std::fs::write(&certificate, SIGNER.1).unwrap();
     let signer = json!({ "metadataSignatureLocation": format!("file:{}", certificate.display()) });
     for (settings, expected) in [(signer, true), (json!({}), false)] {
-        let (services, resolver) = (
-            registry_for_file(&file, settings),
-            MetadataResolver::default(),
-        );
+        let services = registry_for_file(&file, settings);
+        let resolver = node.new_resolver();
         let draft = resolver.resolve_draft(&services.by_id(1).unwrap(), WIKI, now());
         assert_eq!(draft.unwrap().is_verified, expected);
         resolver.refresh(&services, now());
@@ -167,13 +213,14 @@ fn metadata_is_verified_only_with_configured_certificate() {
     }
 }
 
-#[test]
-fn key_rotation_with_overlap() {
+#[tokio::test]
+async fn key_rotation_with_overlap() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let [file, certificate] = ["all.xml", "signer.crt"].map(|name| folder.path().join(name));
     let signer = format!("file:{}", certificate.display());
     let services = registry_for_file(&file, json!({ "metadataSignatureLocation": signer }));
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     let both = [SIGNER.1, OTHER_SIGNER.1].concat();
     let (old, new) = ("https://old.example.org/", "https://new.example.org/");
     for (certificates, acs, key, expected) in [
@@ -195,8 +242,9 @@ fn key_rotation_with_overlap() {
     }
 }
 
-#[test]
-fn compressed_sps_equal_uncompressed_ones() {
+#[tokio::test]
+async fn compressed_sps_equal_uncompressed_ones() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..600)
         .map(|n| format!("https://{n}.example.org/"))
@@ -213,10 +261,8 @@ fn compressed_sps_equal_uncompressed_ones() {
     let [small, large] = [("short.xml", small), ("long.xml", large)].map(|(name, text)| {
         let file = folder.path().join(name);
         std::fs::write(&file, text).unwrap();
-        let (services, resolver) = (
-            registry_for_file(&file, json!({})),
-            MetadataResolver::default(),
-        );
+        let services = registry_for_file(&file, json!({}));
+        let resolver = node.new_resolver();
         resolver.refresh(&services, now());
         move |id: &str| resolver.resolve(&services, id, now()).unwrap().metadata
     });
@@ -235,8 +281,9 @@ fn compressed_sps_equal_uncompressed_ones() {
     assert_eq!(Arc::strong_count(&first), 1, "the cache is bounded");
 }
 
-#[test]
-fn invalid_federation_sp_is_a_problem_only_with_own_definition() {
+#[tokio::test]
+async fn invalid_federation_sp_is_a_problem_only_with_own_definition() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.xml");
     let ids = [WIKI, "https://b.example.org/", "https://c.example.org/"];
@@ -251,10 +298,8 @@ fn invalid_federation_sp_is_a_problem_only_with_own_definition() {
             json!({ "metadataMaxValidity": 1_000_000 }),
         )
     };
-    let (services, resolver) = (
-        ServiceRegistry::new(snapshot(&[define(".+")])),
-        MetadataResolver::default(),
-    );
+    let services = ServiceRegistry::new(snapshot(&[define(".+")]));
+    let resolver = node.new_resolver();
     resolver.refresh(&services, now());
     assert_eq!(resolver.problems(now()), [""; 0]);
     let report = resolver.report(now());
@@ -276,8 +321,9 @@ fn invalid_federation_sp_is_a_problem_only_with_own_definition() {
     );
 }
 
-#[test]
-fn bad_federation_file_does_not_block_other_federations() {
+#[tokio::test]
+async fn bad_federation_file_does_not_block_other_federations() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let files = ["bad.xml", "good.xml"].map(|name| folder.path().join(name));
     std::fs::write(&files[0], "<html>").unwrap();
@@ -294,10 +340,8 @@ fn bad_federation_file_does_not_block_other_federations() {
         // The SP's own definition may be stricter than the federation's.
         (vec![define(1, WIKI, &bad), define(2, ".+", &good)], false),
     ] {
-        let (services, resolver) = (
-            ServiceRegistry::new(snapshot(&definitions)),
-            MetadataResolver::default(),
-        );
+        let services = ServiceRegistry::new(snapshot(&definitions));
+        let resolver = node.new_resolver();
         resolver.refresh(&services, now());
         assert_eq!(
             acs_url(&resolver, &services, WIKI).is_ok(),
@@ -309,8 +353,9 @@ fn bad_federation_file_does_not_block_other_federations() {
     }
 }
 
-#[test]
-fn report_warns_about_unusable_encryption_key() {
+#[tokio::test]
+async fn report_warns_about_unusable_encryption_key() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.xml");
     let certificate = SamlCredential::from_pem(SIGNER.0, SIGNER.1)
@@ -338,7 +383,7 @@ fn report_warns_about_unusable_encryption_key() {
         let text = text.replace("</md:SPSSODescriptor>", &key) + &" ".repeat(padding);
         std::fs::write(&file, text).unwrap();
         let settings = json!({ "encryptAssertions": true, "encryptionOptional": is_optional });
-        let resolver = MetadataResolver::default();
+        let resolver = node.new_resolver();
         resolver.refresh(&registry_for_file(&file, settings), now());
         let warning = resolver
             .report(now())
@@ -362,8 +407,9 @@ fn large_metadata_is_parsed_at_low_priority() {
     assert_eq!((feed::run_deprioritized(1_000, nice), nice()), (base, base));
 }
 
-#[test]
-fn corrected_definition_resolves_its_sp() {
+#[tokio::test]
+async fn corrected_definition_resolves_its_sp() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.xml");
     std::fs::write(
@@ -374,7 +420,7 @@ fn corrected_definition_resolves_its_sp() {
     let location = format!("file:{}", file.display());
     let define = |pattern: &str| snapshot(&[definition(1, pattern, &location, json!({}))]);
     let services = ServiceRegistry::new(define("https://wikki.example.org/saml"));
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     resolver.refresh(&services, now());
     assert_eq!(
         acs_url(&resolver, &services, WIKI),
@@ -385,8 +431,9 @@ fn corrected_definition_resolves_its_sp() {
     assert!(acs_url(&resolver, &services, WIKI).is_ok());
 }
 
-#[test]
-fn duplicate_id_across_files_does_not_affect_others() {
+#[tokio::test]
+async fn duplicate_id_across_files_does_not_affect_others() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, ids: &[&str]| {
         let text = federation_metadata(ids, &format!("https://{name}.example.org/"), 5);
@@ -396,7 +443,7 @@ fn duplicate_id_across_files_does_not_affect_others() {
     write("a", &[WIKI, other]);
     write("b", &[WIKI]);
     let services = registry_for_file(folder.path(), json!({}));
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     resolver.refresh(&services, now());
     let result = acs_url(&resolver, &services, WIKI);
     assert_eq!(
@@ -414,8 +461,9 @@ fn duplicate_id_across_files_does_not_affect_others() {
     );
 }
 
-#[test]
-fn oldest_duplicate_definition_takes_precedence() {
+#[tokio::test]
+async fn oldest_duplicate_definition_takes_precedence() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let mut versions = VersionSet::new(|_| 50);
     // The newer definition would sort first by both id and name.
@@ -439,7 +487,7 @@ fn oldest_duplicate_definition_takes_precedence() {
         definition
     });
     let services = ServiceRegistry::new(snapshot(&definitions));
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     resolver.refresh(&services, now());
     let duplicates = DuplicateDefinitions::find(&services.snapshot(), &versions);
     resolver.0.duplicates.store(Arc::new(duplicates));
@@ -456,8 +504,9 @@ fn oldest_duplicate_definition_takes_precedence() {
     );
 }
 
-#[test]
-fn expired_embedded_metadata_is_used_with_warning() {
+#[tokio::test]
+async fn expired_embedded_metadata_is_used_with_warning() {
+    let node = SingleNode::start().await;
     let text = format!(
         "<EntityDescriptor xmlns='urn:oasis:names:tc:SAML:2.0:metadata' entityID='{WIKI}' validUntil='2026-12-22T00:00:00Z'>\
          <SPSSODescriptor protocolSupportEnumeration='urn:oasis:names:tc:SAML:2.0:protocol'><AssertionConsumerService \
@@ -472,7 +521,7 @@ fn expired_embedded_metadata_is_used_with_warning() {
     let services = ServiceRegistry::new(snapshot(&[definition]));
     let [now, later] =
         ["2026-12-21T00:00:00Z", "2026-12-23T00:00:00Z"].map(|time| time.parse().unwrap());
-    let resolver = MetadataResolver::default();
+    let resolver = node.new_resolver();
     resolver.refresh(&services, now);
     assert!(resolver.resolve_fresh(&services, WIKI, now).is_ok());
     let report = resolver.report(now);
@@ -482,7 +531,7 @@ fn expired_embedded_metadata_is_used_with_warning() {
     );
     let warning = report[0].warning.clone().flatten().unwrap();
     assert!(warning.contains("ends on 2026-12-22"), "{warning}");
-    for resolver in [&resolver, &MetadataResolver::default()] {
+    for resolver in [&resolver, &node.new_resolver()] {
         resolver.refresh(&services, later);
         let result = resolver.resolve_fresh(&services, WIKI, later);
         assert!(result.is_ok(), "{result:?}");
@@ -494,8 +543,9 @@ fn expired_embedded_metadata_is_used_with_warning() {
     }
 }
 
-#[test]
-fn check_metadata_agrees_with_report() {
+#[tokio::test]
+async fn check_metadata_agrees_with_report() {
+    let node = SingleNode::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("sp.xml");
     let location = format!("file:{}", file.display());
@@ -518,7 +568,7 @@ fn check_metadata_agrees_with_report() {
         (WIKI, 1, ""),
     ] {
         let problem = check(Some(sp_metadata(id, acs, days).text()));
-        let resolver = MetadataResolver::default();
+        let resolver = node.new_resolver();
         resolver.refresh(&services, now());
         let report = resolver.report(now());
         let reported = report[0].problem.as_deref().unwrap_or_default();

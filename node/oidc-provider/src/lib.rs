@@ -50,6 +50,7 @@ use axum::{Extension, Router};
 use zeroize::Zeroizing;
 
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::target::ProtocolAdapter;
 use castor_web::paths::{
     OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_DISCOVERY, OIDC_INTROSPECT,
     OIDC_JWKS, OIDC_LOGOUT, OIDC_REVOKE, OIDC_TOKEN, OIDC_USERINFO,
@@ -67,9 +68,10 @@ pub struct OidcServer {
 }
 
 impl OidcServer {
-    /// Registers the authorization code flow and the device flow with the login page.
-    pub fn register(&self, sso: Sso) -> Sso {
-        sso.with_protocol(self.clone()).with_protocol(DeviceFlow)
+    /// Returns the adapters through which the authorization code flow and the device flow use the
+    /// login page.
+    pub fn adapters(&self) -> [Box<dyn ProtocolAdapter>; 2] {
+        [Box::new(self.clone()), Box::new(DeviceFlow)]
     }
 
     /// Replaces the signing keys.

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use castor_replication::driver::{
     Readiness, ReplicationError, ReplicationHandle, member_state_label,
@@ -19,7 +18,7 @@ use castor_config::LiveConfig;
 #[derive(Clone, Debug)]
 pub struct DrainController {
     replication: ReplicationHandle,
-    config: Option<LiveConfig>,
+    config: LiveConfig,
     draining: Arc<watch::Sender<bool>>,
     /// Once this is set, the node cannot resume.
     is_shutting_down: Arc<AtomicBool>,
@@ -27,8 +26,8 @@ pub struct DrainController {
 
 impl DrainController {
     /// `http.drain_delay` in `config` is the time from the first failing health check to the first
-    /// refused login. Without `config` there is no delay.
-    pub fn new(replication: ReplicationHandle, config: Option<LiveConfig>) -> Self {
+    /// refused login.
+    pub fn new(replication: ReplicationHandle, config: LiveConfig) -> Self {
         Self {
             replication,
             config,
@@ -59,8 +58,7 @@ impl DrainController {
         if self.can_fail_over().await {
             let mut draining = self.draining.subscribe();
             let resumed = draining.wait_for(|draining| !draining);
-            let config = self.config.as_ref();
-            let delay = config.map_or(Duration::ZERO, |live| live.load().http.drain_delay.0);
+            let delay = self.config.load().http.drain_delay.0;
             if tokio::time::timeout(delay, resumed).await.is_ok() {
                 return Ok(());
             }
@@ -106,6 +104,8 @@ impl DrainController {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::testing;
     use castor_config::Config;
@@ -116,7 +116,7 @@ mod tests {
         node.wait_for(Readiness::Ready).await;
         let mut config = Config::defaults().unwrap();
         config.http.drain_delay.0 = Duration::from_secs(3600);
-        let drain = DrainController::new(node.handle.clone(), Some(LiveConfig::new(config)));
+        let drain = DrainController::new(node.handle.clone(), LiveConfig::new(config));
         let draining = tokio::time::timeout(Duration::from_secs(30), drain.begin());
         draining.await.unwrap().unwrap();
         node.wait_for(Readiness::Draining).await;

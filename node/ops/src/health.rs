@@ -33,8 +33,8 @@ use castor_util::shedding::SheddingMetrics;
 pub struct Health {
     replication: ReplicationHandle,
     drain: DrainController,
-    degraded: Option<DegradedState>,
-    shedding: Option<SheddingMetrics>,
+    degraded: DegradedState,
+    shedding: SheddingMetrics,
     missing_documents: watch::Receiver<Option<MissingDocuments>>,
     /// When a load balancer last checked whether to prefer this node, in ticket time.
     primary_checked_at: Arc<AtomicU64>,
@@ -44,47 +44,22 @@ pub struct Health {
 const MAX_CHECK_INTERVAL_MS: u64 = 60_000;
 
 impl Health {
-    /// Reports on the replica behind `handle`, which drains without a delay.
-    pub fn new(replication: ReplicationHandle) -> Self {
+    /// Reports on the replica behind `replication`. `missing_documents` says why the node waits for
+    /// its documents.
+    pub fn new(
+        replication: ReplicationHandle,
+        config: LiveConfig,
+        metrics: &Metrics,
+        missing_documents: watch::Receiver<Option<MissingDocuments>>,
+    ) -> Self {
         Self {
-            drain: DrainController::new(replication.clone(), None),
+            drain: DrainController::new(replication.clone(), config),
             replication,
-            degraded: None,
-            shedding: None,
-            missing_documents: watch::channel(None).1,
+            degraded: metrics.degraded.clone(),
+            shedding: metrics.shedding.clone(),
+            missing_documents,
             primary_checked_at: Arc::default(),
         }
-    }
-
-    /// Keeps accepting logins for `http.drain_delay` after a drain has begun.
-    #[must_use]
-    pub fn with_drain_delay(mut self, config: LiveConfig) -> Self {
-        self.drain = DrainController::new(self.replication.clone(), Some(config));
-        self
-    }
-
-    /// Includes the skipped files in the status.
-    #[must_use]
-    pub fn with_degraded(mut self, degraded: DegradedState) -> Self {
-        self.degraded = Some(degraded);
-        self
-    }
-
-    /// Includes the shed requests in the status.
-    #[must_use]
-    pub fn with_shedding(mut self, shedding: SheddingMetrics) -> Self {
-        self.shedding = Some(shedding);
-        self
-    }
-
-    /// Includes in the status why the node waits for its documents.
-    #[must_use]
-    pub fn with_missing_documents(
-        mut self,
-        missing: watch::Receiver<Option<MissingDocuments>>,
-    ) -> Self {
-        self.missing_documents = missing;
-        self
     }
 
     /// Returns whether this node accepts requests.
@@ -129,13 +104,13 @@ impl Health {
         if let Some(journal) = &status.journal {
             self.record_journal_state(journal.state);
         }
-        let shed = self.shedding.as_ref().map(SheddingMetrics::total);
+        let shed = self.shedding.total();
         NodeStatus {
-            overload: shed.map(|shed| OverloadInfo {
+            overload: Some(OverloadInfo {
                 shed_requests: shed.requests,
                 seconds_since_last_shed: shed.last_at.map(|at| at.elapsed().as_secs()),
             }),
-            degraded: self.degraded.as_ref().map(DegradedState::lines),
+            degraded: Some(self.degraded.lines()),
             ..status
         }
     }
@@ -143,11 +118,9 @@ impl Health {
     /// Makes the node degraded while the journal's disk is faulty. The status and the metrics call
     /// this when they are read, so no task has to poll the engine.
     fn record_journal_state(&self, state: JournalState) {
-        if let Some(degraded) = &self.degraded
-            && state != JournalState::Unknown
-        {
+        if state != JournalState::Unknown {
             let fault = state.describe_fault().map(str::to_owned);
-            degraded.set(session_journal::DEGRADED_KEY, fault);
+            self.degraded.set(session_journal::DEGRADED_KEY, fault);
         }
     }
 
@@ -347,8 +320,14 @@ mod tests {
     /// A node with an unresponsive seed stays in its bootstrap.
     async fn fixture(silent_seeds: usize) -> Fixture {
         let node = testing::start_replica(silent_seeds);
-        let health = Health::new(node.handle.clone());
         let config = LiveConfig::new(Config::defaults().unwrap());
+        let (_, missing_documents) = watch::channel(None);
+        let health = Health::new(
+            node.handle.clone(),
+            config.clone(),
+            &node.metrics,
+            missing_documents,
+        );
         Fixture {
             router: router(&health, &node.metrics, &config, Router::new()),
             probes: health.probes("/cas"),

@@ -1,4 +1,5 @@
-//! The operational parts of a node: health, metrics, logging, capacity, startup and shutdown.
+//! The operational parts of a node: health, metrics, logging, capacity, background tasks, startup
+//! and shutdown.
 
 pub mod capacity;
 pub mod degraded;
@@ -15,6 +16,7 @@ pub mod metrics;
 pub mod reload;
 pub mod replica;
 pub mod session_journal;
+pub mod tasks;
 #[doc(hidden)]
 pub mod testing;
 pub mod voters;

@@ -8,12 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_util::{blocking, panics};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::{Notify, mpsc, watch};
 
-use super::reload::{Reloader, WatchGuard};
+use super::reload::Reloader;
+use super::tasks::{Supervisor, Task, TaskRun};
 
 /// Why the node stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +25,25 @@ pub enum StopReason {
     Failed,
 }
 
-/// The signals of the process.
-pub struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    hangup: Signal,
+/// What a signal asks of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeSignal {
+    /// SIGTERM or SIGINT.
+    Stop,
+    /// SIGHUP.
+    Reload,
+}
+
+/// The signals that a node receives.
+pub struct Signals(SignalSource);
+
+enum SignalSource {
+    Process {
+        terminate: Signal,
+        interrupt: Signal,
+        hangup: Signal,
+    },
+    Channel(mpsc::Receiver<NodeSignal>),
 }
 
 impl std::fmt::Debug for Signals {
@@ -44,53 +59,72 @@ impl Signals {
     ///
     /// Fails if a handler cannot be installed.
     pub fn listen() -> std::io::Result<Self> {
-        Ok(Self {
+        Ok(Self(SignalSource::Process {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: signal(SignalKind::hangup())?,
-        })
+        }))
+    }
+
+    /// Takes the signals from a channel. This is for a node that shares its process with others.
+    pub fn from_channel(signals: mpsc::Receiver<NodeSignal>) -> Self {
+        Self(SignalSource::Channel(signals))
     }
 
     /// Completes at the next SIGTERM or SIGINT.
     ///
-    /// *Cancel safety*: a signal is not lost.
+    /// *Cancel safety*: such a signal is not lost.
     pub async fn wait_for_stop(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+        while self.next().await != NodeSignal::Stop {}
+    }
+
+    async fn next(&mut self) -> NodeSignal {
+        match &mut self.0 {
+            SignalSource::Process {
+                terminate,
+                interrupt,
+                hangup,
+            } => tokio::select! {
+                biased;
+                _ = terminate.recv() => NodeSignal::Stop,
+                _ = interrupt.recv() => NodeSignal::Stop,
+                Some(()) = hangup.recv() => NodeSignal::Reload,
+            },
+            SignalSource::Channel(signals) => match signals.recv().await {
+                Some(signal) => signal,
+                None => std::future::pending().await,
+            },
         }
     }
 }
 
-/// Changes of files and cluster settings that cause a reload. Files are watched until this is
-/// dropped.
+/// Changes of files and cluster settings that cause a reload.
 #[derive(Debug)]
 pub struct ReloadTriggers {
     cluster_settings: watch::Receiver<()>,
-    _watch: Option<WatchGuard>,
-    file_events: mpsc::Receiver<()>,
+    /// Requests that arrive during a reload are coalesced into one more.
+    requested: Arc<Notify>,
+    tasks: Supervisor,
 }
 
 impl ReloadTriggers {
-    /// Starts to watch files and cluster settings. If files cannot be watched, they are reloaded
-    /// only on SIGHUP.
-    pub fn watch(reloader: &Reloader, cluster_settings: watch::Receiver<()>) -> Self {
-        match reloader.watch() {
-            Ok((watch, file_events)) => Self {
-                cluster_settings,
-                _watch: Some(watch),
-                file_events,
-            },
-            Err(error) => {
-                // Log reference: files/watch | The folder does not exist, or `fs.inotify.max_user_instances` or `max_user_watches` is
-                // reached | Create the folder, or raise the limit. Until then, run `systemctl reload castor` after changes
-                tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP");
-                Self {
-                    cluster_settings,
-                    _watch: None,
-                    file_events: mpsc::channel(1).1,
-                }
-            }
+    /// Starts to watch files and cluster settings.
+    pub fn watch(
+        reloader: &Reloader,
+        cluster_settings: watch::Receiver<()>,
+        tasks: &Supervisor,
+    ) -> Self {
+        let requested = Arc::default();
+        if let Err(error) = reloader.watch(&requested, tasks) {
+            // Log reference: files/watch | The folder does not exist, or `fs.inotify.max_user_instances` or `max_user_watches` is
+            // reached | Create the folder, or raise the limit. Until then, run `systemctl reload castor` after changes
+            tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP");
+        }
+
+        Self {
+            cluster_settings,
+            requested,
+            tasks: tasks.clone(),
         }
     }
 }
@@ -104,43 +138,48 @@ pub async fn run_until_stop(
     on_hangup: impl Fn(),
     failed: impl Future<Output = ()>,
 ) -> StopReason {
-    let mut failed = std::pin::pin!(failed);
     // Reload in a separate task, because it may hang on a slow disk and the node must still be able
-    // to stop. Triggers that arrive during a reload are coalesced into one more.
-    let mut reloads = JoinSet::new();
-    let mut reload_pending = false;
+    // to stop.
+    let requested = Arc::clone(&triggers.requested);
+    let start = move |run| reload_on_request(Arc::clone(&reloader), Arc::clone(&requested), run);
+    let _reloading = triggers
+        .tasks
+        .spawn_scoped(Task::new("reload").essential(), start);
+
+    let mut failed = std::pin::pin!(failed);
     loop {
-        if reload_pending && reloads.is_empty() {
-            reload_pending = false;
-            reloads.spawn(reload(Arc::clone(&reloader)));
-        }
         tokio::select! {
             biased;
-            _ = signals.terminate.recv() => return StopReason::Drain,
-            _ = signals.interrupt.recv() => return StopReason::Drain,
+            signal = signals.next() => match signal {
+                NodeSignal::Stop => return StopReason::Drain,
+                NodeSignal::Reload => on_hangup(),
+            },
             () = &mut failed => return StopReason::Failed,
-            Some(()) = signals.hangup.recv() => {
-                on_hangup();
-                reload_pending = true;
-            }
-            Some(()) = triggers.file_events.recv() => reload_pending = true,
-            Ok(()) = triggers.cluster_settings.changed() => reload_pending = true,
-            Some(_) = reloads.join_next() => {}
+            Ok(()) = triggers.cluster_settings.changed() => {}
         }
+        triggers.requested.notify_one();
     }
 }
 
-async fn reload(reloader: Arc<Reloader>) {
-    if let Ok(now) = NotifyState::monotonic_usec_now() {
-        notify_systemd(&[NotifyState::Reloading, now]);
+async fn reload_on_request(reloader: Arc<Reloader>, requested: Arc<Notify>, run: TaskRun) {
+    // The previous run may have failed in the middle of a reload.
+    if run == TaskRun::Restart {
+        requested.notify_one();
     }
-    // A reload reads files, parses certificates and compiles patterns, which would block a thread
-    // that serves requests.
-    if let Err(error) = tokio::task::spawn_blocking(move || reloader.reload()).await {
-        // Log reference: files/reload | A bug | Report it
-        tracing::error!(%error, "the reload was interrupted");
+
+    loop {
+        requested.notified().await;
+        if let Ok(now) = NotifyState::monotonic_usec_now() {
+            notify_systemd(&[NotifyState::Reloading, now]);
+        }
+
+        // A reload reads files, parses certificates and compiles patterns, which would block a
+        // thread that serves requests.
+        let reloader = Arc::clone(&reloader);
+        let reloaded = blocking::spawn(move || reloader.reload()).await;
+        notify_systemd(&[NotifyState::Ready]);
+        panics::propagate(reloaded);
     }
-    notify_systemd(&[NotifyState::Ready]);
 }
 
 /// Notifies the service manager that the listeners are bound.
@@ -184,11 +223,38 @@ pub async fn feed_watchdog() {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
     use crate::metrics::Metrics;
     use castor_config::{ClusterSetting, Config, LiveConfig};
     use castor_proto::time::WallMs;
+
+    fn watch_triggers(reloader: &Reloader, settings: watch::Receiver<()>) -> ReloadTriggers {
+        let tasks = Supervisor::new(&Metrics::new(1).unwrap()).unwrap();
+        ReloadTriggers::watch(reloader, settings, &tasks)
+    }
+
+    #[tokio::test]
+    async fn reload_that_panics_is_repeated() {
+        let (finished_tx, mut finished) = mpsc::channel(1);
+        let has_run = AtomicBool::new(false);
+        let mut reloader = Reloader::new(&Metrics::new(1).unwrap());
+        reloader.add("fragile", [], move || {
+            assert!(has_run.swap(true, Ordering::SeqCst));
+            Ok(finished_tx.try_send(())?)
+        });
+        let mut triggers = watch_triggers(&reloader, watch::channel(()).1);
+        let (signal_tx, signals) = mpsc::channel(1);
+        let mut signals = Signals::from_channel(signals);
+
+        signal_tx.try_send(NodeSignal::Reload).unwrap();
+        let stop = async { finished.recv().await.unwrap() };
+        let run = run_until_stop(&mut signals, Arc::new(reloader), &mut triggers, || {}, stop);
+
+        let reason = tokio::time::timeout(Duration::from_secs(60), run).await;
+        assert_eq!(reason, Ok(StopReason::Failed));
+    }
 
     #[tokio::test]
     async fn hanging_reload_does_not_block_stop() {
@@ -210,7 +276,7 @@ mod tests {
             started_rx.recv().await;
         };
         let settings_tx = watch::Sender::new(());
-        let mut triggers = ReloadTriggers::watch(&reloader, settings_tx.subscribe());
+        let mut triggers = watch_triggers(&reloader, settings_tx.subscribe());
         let run = run_until_stop(&mut signals, Arc::new(reloader), &mut triggers, || {}, stop);
         let reason = tokio::time::timeout(Duration::from_secs(20), run).await;
         drop(release);
@@ -226,7 +292,7 @@ mod tests {
             Ok(())
         });
         let live = LiveConfig::new(Config::defaults().unwrap());
-        let mut triggers = ReloadTriggers::watch(&reloader, live.watch_cluster_settings());
+        let mut triggers = watch_triggers(&reloader, live.watch_cluster_settings());
         let stop = async {
             let setting = ClusterSetting {
                 value: "true".to_owned(),

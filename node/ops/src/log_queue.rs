@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
+use castor_util::panics::PanicRelay;
 use prometheus::IntCounter;
 
 const MAX_QUEUED_LINES: usize = 8_192;
@@ -24,6 +25,7 @@ pub struct LogQueue {
     messages: SyncSender<LogMessage>,
     bytes: Arc<AtomicUsize>,
     dropped: IntCounter,
+    panics: PanicRelay,
 }
 
 impl LogQueue {
@@ -31,22 +33,31 @@ impl LogQueue {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub fn start(output: impl Write + Send + 'static) -> io::Result<Self> {
+    pub fn start(mut output: impl Write + Send + 'static) -> io::Result<Self> {
         let dropped = IntCounter::new(
             "castor_log_dropped_total",
             "Log lines dropped because the output was blocked or failed.",
         );
         let dropped = dropped.map_err(io::Error::other)?;
         let (messages, queue) = mpsc::sync_channel(MAX_QUEUED_LINES);
-        let bytes = Arc::new(AtomicUsize::new(0));
-        let counters = (Arc::clone(&bytes), dropped.clone());
-        let thread = std::thread::Builder::new().name("log".into());
-        thread.spawn(move || write_lines(output, &queue, &counters.0, &counters.1))?;
-        Ok(Self {
+        let this = Self {
             messages,
-            bytes,
-            dropped,
-        })
+            bytes: Arc::default(),
+            dropped: dropped.clone(),
+            panics: PanicRelay::default(),
+        };
+
+        let bytes = Arc::clone(&this.bytes);
+        let panics = this.panics.clone();
+        let write = move || write_lines(&mut output, &queue, &bytes, &dropped);
+        let thread = std::thread::Builder::new().name("log".into());
+        thread.spawn(move || panics.restart_on_panic(write))?;
+        Ok(this)
+    }
+
+    /// Returns the panics of the thread, which continues with the next line.
+    pub fn panics(&self) -> &PanicRelay {
+        &self.panics
     }
 
     /// Returns the counter of dropped lines.
@@ -112,6 +123,34 @@ mod tests {
     use std::io::Read as _;
 
     use super::*;
+
+    /// Panics at an empty line.
+    struct FragileOutput(io::PipeWriter);
+
+    impl Write for FragileOutput {
+        fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+            assert_ne!(line, b"\n");
+            self.0.write(line)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn thread_survives_a_panic_and_reports_it() {
+        let (reader, writer) = io::pipe().unwrap();
+        let queue = LogQueue::start(FragileOutput(writer)).unwrap();
+        let panics = queue.panics().clone();
+
+        (&queue).write_all(b"\n").unwrap();
+        (&queue).write_all(b"next\n").unwrap();
+        drop(queue);
+
+        assert_eq!(io::read_to_string(reader).unwrap(), "next\n");
+        assert!(tokio::spawn(panics.forward()).await.is_err());
+    }
 
     #[test]
     fn full_pipe_does_not_block_and_drops_are_counted() {

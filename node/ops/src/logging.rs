@@ -4,9 +4,10 @@
 //! a request can be followed from the node that issued a ticket to the one that validated it. This
 //! file does not filter secrets: the types of secrets and whole ticket ids cannot be printed.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tracing::Dispatch;
 use tracing_subscriber::filter::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -44,6 +45,8 @@ pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     levels: Arc<Mutex<LogLevels>>,
     queue: LogQueue,
+    /// Owns the filter, to which `filter` is only a weak reference.
+    subscriber: Dispatch,
 }
 
 /// Starts logging for the whole process.
@@ -52,19 +55,36 @@ pub struct Logging {
 ///
 /// Fails if logging is already started, or the level is invalid.
 pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
+    let logging = build(config, std::io::stderr())?;
+
+    let installed = logging.subscriber.clone().try_init();
+    installed.map_err(|_| LoggingError::AlreadyInitialized)?;
+    Ok(logging)
+}
+
+/// Sets up logging that receives no events. This is for a node that shares its process with others,
+/// as in a test.
+///
+/// # Errors
+///
+/// Fails if the level is invalid.
+pub fn detached(config: &LogConfig) -> Result<Logging, LoggingError> {
+    build(config, std::io::sink())
+}
+
+fn build(config: &LogConfig, output: impl Write + Send + 'static) -> Result<Logging, LoggingError> {
     let levels = LogLevels::new(&config.level.0);
     let (filter, handle) = reload::Layer::new(parse_filter(&levels.directives())?);
-    let queue = LogQueue::start(std::io::stderr())?;
+
+    let queue = LogQueue::start(output)?;
     let output = format_layer(config.format, JournalWriter::detect(queue.clone()));
-    tracing_subscriber::registry()
-        .with(filter)
-        .with(output)
-        .try_init()
-        .map_err(|_| LoggingError::AlreadyInitialized)?;
+    let subscriber = tracing_subscriber::registry().with(filter).with(output);
+
     Ok(Logging {
         filter: handle,
         levels: Arc::new(Mutex::new(levels)),
         queue,
+        subscriber: subscriber.into(),
     })
 }
 

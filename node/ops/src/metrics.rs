@@ -89,8 +89,8 @@ impl Metrics {
         registry.register(Box::new(reload_success.clone()))?;
         let degraded = IntGauge::new(
             "castor_degraded",
-            "1 while the node runs without a directory, ignores all or part of an invalid file, or \
-             cannot write its journal. `castor status` names the cause.",
+            "1 while the node runs without a directory, ignores all or part of an invalid file, \
+             cannot write its journal, or has a failing task. `castor status` names the cause.",
         )?;
         registry.register(Box::new(degraded.clone()))?;
         let certificate_expiry = GaugeVec::new(

@@ -14,9 +14,11 @@ use std::time::Duration;
 
 use castor_util::BoxError;
 use notify::{RecursiveMode, Watcher as _};
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use super::metrics::Metrics;
+use super::tasks::{Supervisor, Task};
 
 /// How long to wait for further changes, because editors and package managers write in several
 /// steps.
@@ -140,43 +142,59 @@ impl Reloader {
         self.metrics.reload_success.set(0);
     }
 
-    /// Watches the files. The channel receives a message after each burst of changes.
+    /// Starts the task that watches the files, and notifies `changed` after each burst of changes.
     ///
     /// # Errors
     ///
     /// Fails if the system does not allow watching. SIGHUP still works.
-    pub fn watch(&self) -> notify::Result<(WatchGuard, mpsc::Receiver<()>)> {
-        let (raw_sender, mut raw) = mpsc::channel(1);
-        let watcher = self.watched.watch(&raw_sender)?;
-        let (sender, debounced) = mpsc::channel(1);
-        let poller = tokio::spawn(
-            self.watched
+    pub fn watch(&self, changed: &Arc<Notify>, tasks: &Supervisor) -> notify::Result<()> {
+        // The events come from a thread of the watcher.
+        if castor_util::blocking::is_simulated() {
+            return Ok(());
+        }
+
+        // Watch from now on, and not only when the task first runs.
+        let events = Arc::new(Notify::new());
+        let mut watcher = Some(self.watched.watch(Arc::clone(&events))?);
+
+        let paths = self.watched.clone();
+        let changed = Arc::clone(changed);
+        tasks.spawn(Task::new("file_watcher").essential(), move |_| {
+            let polling = paths
                 .clone()
-                .poll_for_replacement(watcher, raw_sender),
-        );
-        let debouncer = tokio::spawn(async move {
-            while raw.recv().await.is_some() {
-                while tokio::time::timeout(DEBOUNCE, raw.recv())
-                    .await
-                    .is_ok_and(|more| more.is_some())
-                {}
-                if sender.send(()).await.is_err() {
-                    return;
-                }
+                .poll_for_replacement(watcher.take(), Arc::clone(&events));
+            let debouncing = debounce(Arc::clone(&events), Arc::clone(&changed));
+            async move {
+                tokio::join!(polling, debouncing);
             }
         });
-        Ok((WatchGuard([poller, debouncer]), debounced))
+        Ok(())
+    }
+}
+
+async fn debounce(events: Arc<Notify>, changed: Arc<Notify>) {
+    loop {
+        events.notified().await;
+        while timeout(DEBOUNCE, events.notified()).await.is_ok() {}
+        changed.notify_one();
     }
 }
 
 impl WatchedPaths {
+    fn try_watch(&self, events: &Arc<Notify>) -> Option<notify::RecommendedWatcher> {
+        let watcher = self.watch(Arc::clone(events)).inspect_err(|error| {
+            tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP");
+        });
+        watcher.ok()
+    }
+
     /// Creates a watcher for the current paths.
-    fn watch(&self, changed: &mpsc::Sender<()>) -> notify::Result<notify::RecommendedWatcher> {
-        let (paths, changed) = (self.resolve_paths(), changed.clone());
+    fn watch(&self, events: Arc<Notify>) -> notify::Result<notify::RecommendedWatcher> {
+        let paths = self.resolve_paths();
         let mut watcher = notify::recommended_watcher(move |event: notify::Result<_>| {
             if event.is_ok_and(|event| is_relevant(&event, &paths)) {
-                // One message is enough: its receiver checks everything.
-                let _ = changed.try_send(());
+                // One notification is enough, because a reload checks everything.
+                events.notify_one();
             }
         })?;
         for (folder, mode) in self.folders() {
@@ -190,33 +208,32 @@ impl WatchedPaths {
     }
 
     /// Recreates the watcher whenever a watched folder is replaced or the set of paths changes.
+    /// After a restart there is no watcher, and changes may have been missed.
     async fn poll_for_replacement(
         self,
-        mut watcher: notify::RecommendedWatcher,
-        changed: mpsc::Sender<()>,
+        mut watcher: Option<notify::RecommendedWatcher>,
+        events: Arc<Notify>,
     ) {
         let mut previous = self.clone().identities().await;
+        let mut is_outdated = watcher.is_none();
+
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            if is_outdated {
+                watcher = self.try_watch(&events).or(watcher);
+                events.notify_one();
+            }
+
+            sleep(POLL_INTERVAL).await;
             let current = self.clone().identities().await;
-            if current == previous {
-                continue;
-            }
+            is_outdated = current != previous;
             previous = current;
-            match self.watch(&changed) {
-                Ok(new) => drop(std::mem::replace(&mut watcher, new)),
-                Err(error) => {
-                    tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP")
-                }
-            }
-            let _ = changed.try_send(());
         }
     }
 
     /// Returns the watched paths, and the device and inode of each folder. Runs on a blocking
     /// thread, because a file system may hang.
     async fn identities(self) -> (BTreeSet<PathBuf>, Vec<Option<(u64, u64)>>) {
-        let job = tokio::task::spawn_blocking(move || {
+        let job = castor_util::blocking::run(move || {
             let folders = self.folders().into_keys();
             let identity = |folder: PathBuf| {
                 let metadata = std::fs::metadata(folder).ok()?;
@@ -224,7 +241,7 @@ impl WatchedPaths {
             };
             (self.resolve_paths(), folders.map(identity).collect())
         });
-        job.await.unwrap_or_default()
+        job.await
     }
 
     /// Returns the watched paths and the targets of their symbolic links. This is done once per
@@ -257,21 +274,6 @@ impl WatchedPaths {
             }
         }
         folders
-    }
-}
-
-/// Stops the watching when dropped.
-pub struct WatchGuard([tokio::task::JoinHandle<()>; 2]);
-
-impl std::fmt::Debug for WatchGuard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WatchGuard")
-    }
-}
-
-impl Drop for WatchGuard {
-    fn drop(&mut self) {
-        self.0.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }
 
@@ -321,6 +323,33 @@ mod tests {
         (reloader, count, metrics)
     }
 
+    fn watch(reloader: &Reloader) -> (Arc<Notify>, Supervisor) {
+        let changed = Arc::default();
+        let tasks = Supervisor::new(&reloader.metrics).unwrap();
+        reloader.watch(&changed, &tasks).unwrap();
+        (changed, tasks)
+    }
+
+    async fn expect_event(changed: &Notify) {
+        timeout(Duration::from_secs(60), changed.notified())
+            .await
+            .unwrap();
+    }
+
+    #[tokio::test]
+    async fn restarted_watcher_reports_a_change_and_watches_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("f");
+        let (reloader, _, _) = reloader(&file);
+        let (changed, tasks) = watch(&reloader);
+
+        tasks.inject_panic("file_watcher");
+        expect_event(&changed).await;
+
+        std::fs::write(&file, "good").unwrap();
+        expect_event(&changed).await;
+    }
+
     #[test]
     fn invalid_file_shows_in_metric_until_fixed() {
         let dir = tempfile::tempdir().unwrap();
@@ -344,22 +373,15 @@ mod tests {
         std::fs::create_dir(&folder).unwrap();
         let (mut reloader, _, _) = reloader(&file);
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut debounced) = reloader.watch().unwrap();
-        let timeout = Duration::from_secs(20);
+        let (changed, _) = watch(&reloader);
 
         let new = dir.path().join("f.new");
         std::fs::write(&new, "good").unwrap();
         std::fs::rename(&new, &file).unwrap();
-        tokio::time::timeout(timeout, debounced.recv())
-            .await
-            .unwrap()
-            .unwrap();
+        expect_event(&changed).await;
 
         std::fs::write(folder.join("one.json"), "{}").unwrap();
-        tokio::time::timeout(timeout, debounced.recv())
-            .await
-            .unwrap()
-            .unwrap();
+        expect_event(&changed).await;
     }
 
     #[tokio::test]
@@ -369,18 +391,13 @@ mod tests {
         std::fs::create_dir_all(folder.join("old/deeper")).unwrap();
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut debounced) = reloader.watch().unwrap();
-        let mut expect_event = async || {
-            let timeout = Duration::from_secs(20);
-            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
-            debounced.unwrap().unwrap();
-        };
+        let (changed, _) = watch(&reloader);
         std::fs::write(folder.join("old/deeper/one.json"), "{}").unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
         std::fs::create_dir(folder.join("new")).unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
         std::fs::write(folder.join("new/two.json"), "{}").unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
     }
 
     #[tokio::test]
@@ -390,18 +407,13 @@ mod tests {
         std::fs::create_dir_all(&folder).unwrap();
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut debounced) = reloader.watch().unwrap();
-        let mut expect_event = async || {
-            let timeout = Duration::from_secs(30);
-            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
-            debounced.unwrap().unwrap();
-        };
+        let (changed, _) = watch(&reloader);
         std::fs::remove_dir_all(dir.path().join("below")).unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
         std::fs::create_dir_all(&folder).unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
         std::fs::write(folder.join("one.json"), "{}").unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
     }
 
     #[tokio::test]
@@ -412,19 +424,14 @@ mod tests {
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
         let current = Arc::clone(&dynamic);
         reloader.watch_dynamic(move || vec![current.lock().unwrap().clone()]);
-        let (_watch, mut debounced) = reloader.watch().unwrap();
-        let mut expect_event = async || {
-            let timeout = Duration::from_secs(30);
-            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
-            debounced.unwrap().unwrap();
-        };
+        let (changed, _) = watch(&reloader);
         std::fs::write(&first, "1").unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
         *dynamic.lock().unwrap() = second.clone();
         // Switching the watcher to the other file also sends an event.
-        expect_event().await;
+        expect_event(&changed).await;
         std::fs::write(&second, "2").unwrap();
-        expect_event().await;
+        expect_event(&changed).await;
     }
 
     #[test]

@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
-use castor_proto::ids::{Member, NodeName};
+use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_proto::time::WallMs;
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{self, EventLoopParts, Readiness, ReplicationHandle};
-use tokio::task::JoinHandle;
+use castor_replication::driver::{
+    self, Cluster, EventLoopParts, NetworkHandle, Readiness, ReplicationHandle,
+};
 use zeroize::Zeroizing;
 
 use super::metrics::Metrics;
@@ -20,14 +21,9 @@ use super::metrics::Metrics;
 /// A replica that runs until it is dropped.
 pub struct TestReplica {
     pub handle: ReplicationHandle,
+    pub network: Arc<NetworkHandle>,
     pub metrics: Metrics,
-    task: JoinHandle<()>,
-}
-
-impl Drop for TestReplica {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _cluster: Cluster,
 }
 
 impl TestReplica {
@@ -52,14 +48,9 @@ pub fn start_replica(silent_seeds: usize) -> TestReplica {
         Zeroizing::new([9; 32]),
         WallMs::from_millis(1_700_000_000_000),
     );
-    let member = Member {
+    let parts = EventLoopParts {
         node: NodeName::parse("cas1").unwrap(),
         incarnation: driver::fresh_incarnation().unwrap(),
-    };
-    let (transport, events) = MemoryNet::default().join(&member);
-    let parts = EventLoopParts {
-        node: member.node,
-        incarnation: member.incarnation,
         keyring: Arc::new(KeyRing::new(None, key, None).unwrap()),
         silent_seeds,
         registry: metrics.registry().clone(),
@@ -67,10 +58,13 @@ pub fn start_replica(silent_seeds: usize) -> TestReplica {
         digest_key: [3; 32],
         board: Arc::default(),
     };
-    let (handle, run) = driver::assemble(parts, transport, events, driver::Clock::new()).unwrap();
+
+    let cluster =
+        Cluster::run_in_memory(&MemoryNet::default(), parts, driver::Clock::new()).unwrap();
     TestReplica {
-        handle,
+        handle: cluster.handle().clone(),
+        network: Arc::clone(cluster.network()),
         metrics,
-        task: tokio::spawn(run),
+        _cluster: cluster,
     }
 }

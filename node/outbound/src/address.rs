@@ -53,7 +53,7 @@ impl Resolver {
             let permit = Arc::clone(&self.permits).acquire_owned().await;
             let permit = permit.map_err(|_| CallError::Busy)?;
             let name = host.to_owned();
-            let resolved = tokio::task::spawn_blocking(move || {
+            let resolved = castor_util::blocking::spawn(move || {
                 // The thread holds the permit, because the caller may have given up long before the look-up ends.
                 let _permit = permit;
                 (name.as_str(), port)

@@ -54,6 +54,7 @@ use castor_config::Config;
 use castor_metadata::MetadataResolver;
 use castor_services::ServiceRegistry;
 use castor_sso::sign_in::Sso;
+use castor_util::panics::PanicRelay;
 use castor_web::paths::{
     SAML_ECP, SAML_ERROR, SAML_METADATA, SAML_POST_SLO, SAML_POST_SSO, SAML_REDIRECT_SLO,
     SAML_REDIRECT_SSO, SAML_SHIBBOLETH, SAML_SIMPLE_SIGN_SSO, SAML_UNSOLICITED,
@@ -62,12 +63,12 @@ use issuer::SamlIssuer;
 use keys::SamlKeys;
 
 /// The identity provider's state. It is cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct SamlIdp {
     inner: Arc<Inner>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inner {
     keys: SamlKeys,
     resolver: MetadataResolver,
@@ -93,8 +94,8 @@ impl SamlIdp {
     pub fn new(resolver: MetadataResolver) -> Self {
         Self {
             inner: Arc::new(Inner {
+                keys: SamlKeys::default(),
                 resolver,
-                ..Inner::default()
             }),
         }
     }
@@ -166,5 +167,10 @@ impl SamlIdp {
     /// Fetches the metadata that is due, if it is this node's turn.
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
         self.inner.resolver.fetch_due(services, now).await;
+    }
+
+    /// Returns the relay for the panics of metadata downloads.
+    pub fn download_panics(&self) -> &PanicRelay {
+        self.inner.resolver.download_panics()
     }
 }

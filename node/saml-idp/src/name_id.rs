@@ -129,7 +129,8 @@ impl SamlIdp {
         if config.authn.is_case_sensitive() {
             return None;
         }
-        let (documents, key) = (self.inner.resolver.documents()?, user.key());
+        let documents = self.inner.resolver.documents();
+        let key = user.key();
         let document = name_ids::find_shard(&documents.versions().read(), key.as_str())?;
         name_ids::find_owner(&document, entity_id, key.as_str())
             .filter(|owner| *owner != to_nfc(user.as_str()))
@@ -144,7 +145,7 @@ impl SamlIdp {
     ) -> NameIdCandidates<'a> {
         let is_case_sensitive = config.authn.is_case_sensitive();
         let lookup = move || {
-            let documents = self.inner.resolver.documents()?;
+            let documents = self.inner.resolver.documents();
             let (exact_name, key) = (to_nfc(user), UserKey::new(user));
             let document = name_ids::find_shard(&documents.versions().read(), key.as_str())?;
             let exact_name = is_case_sensitive.then_some(&*exact_name);

@@ -93,6 +93,7 @@ mod tests {
             ),
             policy: Box::new(TestPolicy),
         };
+        tokio::spawn(admission.scheduler.clone().run_dispatcher());
         let options = ListenerOptions {
             name: "test",
             limits: ListenerLimits {

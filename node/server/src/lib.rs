@@ -29,4 +29,4 @@ pub use metrics::ServerMetrics;
 pub use observe::{RequestMetrics, RequestObservation, observe};
 pub use peer::{OnPrimaryPort, Peer, PeerAddress};
 pub use scheduler::{BacklogWait, Priority, RequestScheduler};
-pub use serve::{ListenerLimits, ListenerOptions, RunningListener, run};
+pub use serve::{ListenerLimits, ListenerOptions, RunningListener, prepare, run};

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use castor_util::clock;
 use castor_util::shedding::{QueueLimits, SheddingMetrics, SheddingQueue};
@@ -104,6 +104,7 @@ pub struct RequestScheduler(Arc<SchedulerInner>);
 
 struct SchedulerInner {
     wait_for_backlog: BacklogWait,
+    dispatch_requested: Notify,
     state: Mutex<SchedulerState>,
 }
 
@@ -112,13 +113,15 @@ struct SchedulerState {
     batch_size: usize,
     /// How many more requests may start in this batch. While there are any, the queues are empty.
     permits: usize,
-    is_dispatching: bool,
+    /// When the dispatcher was woken. `None` while it is idle.
+    dispatching_since: Option<Instant>,
     /// In the order of [`Priority::ALL`]. A request is shed by dropping its sender.
     queues: [SheddingQueue<oneshot::Sender<()>>; 4],
 }
 
 impl RequestScheduler {
     /// Creates a scheduler for the current runtime, and for listeners with this many connections.
+    /// It needs a task for [`Self::run_dispatcher`].
     pub fn new(
         connections: usize,
         wait_for_backlog: BacklogWait,
@@ -146,11 +149,12 @@ impl RequestScheduler {
         });
         Self(Arc::new(SchedulerInner {
             wait_for_backlog,
+            dispatch_requested: Notify::new(),
             state: Mutex::new(SchedulerState {
                 threads,
                 batch_size,
                 permits: batch_size,
-                is_dispatching: false,
+                dispatching_since: None,
                 queues,
             }),
         }))
@@ -160,9 +164,9 @@ impl RequestScheduler {
     pub(super) fn admit(&self, priority: Priority) -> AdmissionDecision {
         let mut state = self.lock();
         // Starting early lets requests below the capacity pass without a wait.
-        if state.permits <= state.batch_size / 2 && !state.is_dispatching {
-            state.is_dispatching = true;
-            tokio::spawn(self.clone().dispatch(clock::timer_now().into_std()));
+        if state.permits <= state.batch_size / 2 && state.dispatching_since.is_none() {
+            state.dispatching_since = Some(clock::timer_now().into_std());
+            self.0.dispatch_requested.notify_one();
         }
         if state.permits > 0 {
             state.permits -= 1;
@@ -179,8 +183,19 @@ impl RequestScheduler {
         decision
     }
 
+    /// Starts the queued requests. Never returns, and can be run again after a panic.
+    pub async fn run_dispatcher(self) {
+        loop {
+            let since = self.lock().dispatching_since;
+            match since {
+                Some(since) => self.dispatch(since).await,
+                None => self.0.dispatch_requested.notified().await,
+            }
+        }
+    }
+
     /// Starts batches until no request waits.
-    async fn dispatch(self, mut batch_start: Instant) {
+    async fn dispatch(&self, mut batch_start: Instant) {
         loop {
             let backlog = tokio::time::timeout(BACKLOG_TIMEOUT, (self.0.wait_for_backlog)());
             // The two run concurrently, so that replication works on one batch while this runtime
@@ -191,7 +206,7 @@ impl RequestScheduler {
             state.resize_batch(now - std::mem::replace(&mut batch_start, now));
             state.start_batch(now);
             if state.permits > 0 {
-                state.is_dispatching = false;
+                state.dispatching_since = None;
                 return;
             }
         }
@@ -260,7 +275,9 @@ mod tests {
     fn scheduler(batch_time: Duration) -> RequestScheduler {
         let metrics = SheddingMetrics::register(&Registry::new()).unwrap();
         let wait: BacklogWait = Box::new(move || Box::pin(tokio::time::sleep(batch_time)));
-        RequestScheduler::new(100_000, wait, &metrics)
+        let scheduler = RequestScheduler::new(100_000, wait, &metrics);
+        tokio::spawn(scheduler.clone().run_dispatcher());
+        scheduler
     }
 
     /// Sends this many requests of each priority in every step. Returns how many were admitted per

@@ -25,8 +25,8 @@ use hyper_util::rt::TokioIo;
 use prometheus::IntGauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::JoinSet;
 use tower::Service as _;
 
 use super::AdmissionControl;
@@ -112,7 +112,8 @@ enum ListenerStage {
 #[derive(Debug)]
 pub struct RunningListener {
     stage: watch::Sender<ListenerStage>,
-    task: JoinHandle<JoinSet<()>>,
+    /// Receives the open connections when the accept loop has ended.
+    connections: oneshot::Receiver<JoinSet<()>>,
     name: &'static str,
 }
 
@@ -123,7 +124,7 @@ impl RunningListener {
     /// *Cancel safety*: dropping the future leaves the connections to finish on their own.
     pub async fn stop(self, grace: Duration) {
         self.stage.send_replace(ListenerStage::Lingering);
-        let Ok(mut connections) = self.task.await else {
+        let Ok(mut connections) = self.connections.await else {
             return;
         };
         let finished = async {
@@ -154,14 +155,31 @@ async fn join_all(connections: &mut JoinSet<()>) {
 
 /// Serves `router` on `listener` in background tasks.
 pub fn run(listener: Listener, router: Router, options: ListenerOptions) -> RunningListener {
-    let (sender, stage) = watch::channel(ListenerStage::Serving);
-    let name = options.name;
-    let task = tokio::spawn(accept_loop(listener, router, options, stage));
-    RunningListener {
-        stage: sender,
-        task,
-        name,
-    }
+    let (running, accepting) = prepare(listener, router, options);
+    tokio::spawn(accepting);
+    running
+}
+
+/// Like [`run`], but the caller runs the accept loop, which returns when the listener is stopped.
+pub fn prepare(
+    listener: Listener,
+    router: Router,
+    options: ListenerOptions,
+) -> (RunningListener, Pin<Box<dyn Future<Output = ()> + Send>>) {
+    let (stage_tx, stage) = watch::channel(ListenerStage::Serving);
+    let (connections_tx, connections) = oneshot::channel();
+    let running = RunningListener {
+        stage: stage_tx,
+        connections,
+        name: options.name,
+    };
+
+    let accepting = async move {
+        let connections = accept_loop(listener, router, options, stage).await;
+        // If the listener was dropped instead of stopped, this aborts the connections.
+        drop(connections_tx.send(connections));
+    };
+    (running, Box::pin(accepting))
 }
 
 async fn accept_loop(

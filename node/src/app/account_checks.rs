@@ -15,7 +15,6 @@ use castor_proto::ticket::{Payload, TicketBody, TicketKind};
 use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::RestoreStatus;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::directories::{ProblemSlot, SourceProblems};
@@ -23,6 +22,7 @@ use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator as _, AuthnRejection, HandlerOutcome};
 use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
+use castor_ops::tasks::{ScopedTask, Supervisor, Task, TaskRun};
 use castor_user::{AccountId, User};
 use castor_util::mass_removal::is_plausible_removal;
 
@@ -109,57 +109,36 @@ impl AccountSource<'_> {
     }
 }
 
-/// Starts one checking task per database.
-pub(super) fn spawn_database_checks(
-    databases: &[Arc<SqlAuthenticator>],
-    admin: &Admin,
-    handle: &ReplicationHandle,
-    problems: &SourceProblems,
-) -> Vec<JoinHandle<()>> {
-    let watch = |handler: &Arc<SqlAuthenticator>| {
-        watch_database(
-            Arc::clone(handler),
-            admin.clone(),
-            handle.clone(),
-            problems.clone(),
-        )
-    };
-    databases.iter().map(watch).map(tokio::spawn).collect()
+/// Checks the logged-in users of directories and databases. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct AccountChecker {
+    pub(super) admin: Admin,
+    pub(super) handle: ReplicationHandle,
+    pub(super) problems: SourceProblems,
+    pub(super) tasks: Supervisor,
 }
 
-async fn watch_database(
-    database: Arc<SqlAuthenticator>,
-    admin: Admin,
-    handle: ReplicationHandle,
-    problems: SourceProblems,
-) {
-    let (problem, interval) = (problems.new_slot(), database.absent_after());
-    let pause = interval / 5 * 4;
-    let mut pauses = wait_for_first_check(&handle, pause).await;
-    loop {
-        check_once(
-            AccountSource::Database(&database),
-            interval,
-            &admin,
-            &handle,
-            &problem,
-        )
-        .await;
-        sleep(pauses.advance()).await;
+impl AccountChecker {
+    pub(super) async fn watch_database(self, database: Arc<SqlAuthenticator>, run: TaskRun) {
+        let problem = self.problems.new_slot();
+        let interval = database.absent_after();
+        let mut pauses = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
+
+        loop {
+            let source = AccountSource::Database(&database);
+            self.check_once(source, interval, &problem).await;
+            sleep(pauses.advance()).await;
+        }
     }
-}
 
-/// Runs one checking task per directory, including those added by a reload. Faults are reported to
-/// `problems`.
-pub(super) fn spawn_directory_checks(
-    mut directories: watch::Receiver<Arc<[Arc<LdapAuthenticator>]>>,
-    admin: Admin,
-    handle: ReplicationHandle,
-    problems: SourceProblems,
-) -> JoinHandle<()> {
-    tokio::spawn(async move {
-        // Dropping a set ends its task.
-        let mut watched: Vec<(Arc<LdapAuthenticator>, JoinSet<()>)> = Vec::new();
+    /// Runs one task for each directory, including those added by a reload.
+    pub(super) async fn watch_directories(
+        self,
+        mut directories: watch::Receiver<Arc<[Arc<LdapAuthenticator>]>>,
+        mut run: TaskRun,
+    ) {
+        let mut watched: Vec<(Arc<LdapAuthenticator>, ScopedTask)> = Vec::new();
+
         loop {
             let current = Arc::clone(&directories.borrow_and_update());
             watched.retain(|(handler, _)| current.iter().any(|other| Arc::ptr_eq(handler, other)));
@@ -168,62 +147,79 @@ pub(super) fn spawn_directory_checks(
                     .iter()
                     .any(|(handler, _)| Arc::ptr_eq(handler, directory))
                 {
-                    let mut task = JoinSet::new();
-                    let (owned, problems) = (Arc::clone(directory), problems.clone());
-                    task.spawn(watch_directory(
-                        owned,
-                        admin.clone(),
-                        handle.clone(),
-                        problems,
-                    ));
+                    let task = self.spawn_directory_checks(Arc::clone(directory), run);
                     watched.push((Arc::clone(directory), task));
                 }
             }
+
+            run = TaskRun::First;
             if directories.changed().await.is_err() {
                 return;
             }
         }
-    })
-}
+    }
 
-async fn watch_directory(
-    directory: Arc<LdapAuthenticator>,
-    admin: Admin,
-    handle: ReplicationHandle,
-    problems: SourceProblems,
-) {
-    let (connection_problem, accounts_problem) = (problems.new_slot(), problems.new_slot());
-    // Run both concurrently, because a directory may find individual users but refuse the probe's
-    // wildcard search.
-    tokio::join!(
-        connection_problem.wait_until_usable(&directory),
-        poll_directory(&directory, &admin, &handle, &accounts_problem)
-    );
-}
+    /// The checks end with the task that has spawned them, so they catch up after its restart too.
+    fn spawn_directory_checks(
+        &self,
+        directory: Arc<LdapAuthenticator>,
+        parent_run: TaskRun,
+    ) -> ScopedTask {
+        let checker = self.clone();
+        let task = Task::new("directory_checks").finite();
 
-async fn poll_directory(
-    directory: &LdapAuthenticator,
-    admin: &Admin,
-    handle: &ReplicationHandle,
-    problem: &ProblemSlot,
-) {
-    // The two scans also take time, so the pause is shorter than `absent_after`.
-    let pause = directory.absent_after() / 5 * 4;
-    let mut pauses = wait_for_first_check(handle, pause).await;
-    // Accounts cannot be checked if the directory lets users read only their own entries.
-    while directory.directory().can_search() {
-        if directory.may_poll() {
-            let interval = directory.absent_after();
-            check_once(
-                AccountSource::Directory(directory),
-                interval,
-                admin,
-                handle,
-                problem,
-            )
-            .await;
+        self.tasks.spawn_scoped(task, move |run| {
+            let run = if run == TaskRun::First {
+                parent_run
+            } else {
+                run
+            };
+            checker.clone().watch_directory(Arc::clone(&directory), run)
+        })
+    }
+
+    async fn watch_directory(self, directory: Arc<LdapAuthenticator>, run: TaskRun) {
+        let connection_problem = self.problems.new_slot();
+        let accounts_problem = self.problems.new_slot();
+
+        // Run both concurrently, because a directory may find individual users but refuse the
+        // probe's wildcard search.
+        tokio::join!(
+            connection_problem.wait_until_usable(&directory),
+            self.poll_directory(&directory, &accounts_problem, run)
+        );
+    }
+
+    async fn poll_directory(
+        &self,
+        directory: &LdapAuthenticator,
+        problem: &ProblemSlot,
+        run: TaskRun,
+    ) {
+        // The two scans also take time, so the pause is shorter than `absent_after`.
+        let interval = directory.absent_after();
+        let mut pauses = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
+
+        // Accounts cannot be checked if the directory lets users read only their own entries.
+        while directory.directory().can_search() {
+            if directory.may_poll() {
+                let source = AccountSource::Directory(directory);
+                self.check_once(source, interval, problem).await;
+            }
+            sleep(pauses.advance()).await;
         }
-        sleep(pauses.advance()).await;
+    }
+
+    async fn check_once(
+        &self,
+        source: AccountSource<'_>,
+        interval: Duration,
+        problem: &ProblemSlot,
+    ) {
+        let users = local_share_of_users(&self.handle, source.name()).await;
+        let recheck_delay = (interval / 10).min(MAX_RECHECK_DELAY);
+        let removed = find_deprovisioned(source, &users, recheck_delay, problem).await;
+        end_sessions(&self.admin, source.name(), removed).await;
     }
 }
 
@@ -241,11 +237,15 @@ impl CheckPauses {
     }
 }
 
-/// Skips the pause after a restore, because no node has checked the accounts during the outage. The
-/// next pauses are short, since the source may still be down itself.
-async fn wait_for_first_check(handle: &ReplicationHandle, regular: Duration) -> CheckPauses {
+/// Skips the pause after a restore or a restart of the task, because nobody has checked the accounts
+/// in the meantime. The next pauses are short, since the source may still be down itself.
+async fn wait_for_first_check(
+    handle: &ReplicationHandle,
+    regular: Duration,
+    run: TaskRun,
+) -> CheckPauses {
     wait_until_started(handle).await;
-    let (first, next) = if has_restored_journal(handle).await {
+    let (first, next) = if run == TaskRun::Restart || has_restored_journal(handle).await {
         (RESTORE_SETTLE_TIME, MAX_RECHECK_DELAY)
     } else {
         (regular, regular)
@@ -275,24 +275,6 @@ pub(super) async fn has_restored_journal(handle: &ReplicationHandle) -> bool {
         .ok()
         .and_then(|status| status.journal?.restore);
     matches!(restore, Some(RestoreStatus::Restored { .. }))
-}
-
-async fn check_once(
-    source: AccountSource<'_>,
-    interval: Duration,
-    admin: &Admin,
-    handle: &ReplicationHandle,
-    problem: &ProblemSlot,
-) {
-    let users = local_share_of_users(handle, source.name()).await;
-    let removed = find_deprovisioned(
-        source,
-        &users,
-        (interval / 10).min(MAX_RECHECK_DELAY),
-        problem,
-    )
-    .await;
-    end_sessions(admin, source.name(), removed).await;
 }
 
 /// Returns this node's share of the users who logged in through `handler`.
@@ -467,6 +449,7 @@ mod tests {
 
     use super::*;
     use crate::app::directories::tests::mock_directory;
+    use castor_cluster::testing::TestCluster;
     use castor_ops::degraded::DegradedState;
 
     /// Returns the deprovisioned users and the node's status message.
@@ -489,6 +472,21 @@ mod tests {
         )
         .await;
         (absent.into_iter().collect(), degraded.lines().join("\n"))
+    }
+
+    #[tokio::test]
+    async fn first_check_after_a_restart_of_the_task_skips_the_regular_pause() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = TestCluster::new("test", 1).start("n1", folder.path()).await;
+        node.wait_until_ready().await;
+        tokio::time::pause();
+
+        let regular = Duration::from_secs(240);
+        for (run, is_skipped) in [(TaskRun::First, false), (TaskRun::Restart, true)] {
+            let started = castor_util::clock::timer_now();
+            wait_for_first_check(node.cluster.handle(), regular, run).await;
+            assert_eq!(started.elapsed() < regular, is_skipped, "{run:?}");
+        }
     }
 
     #[tokio::test]

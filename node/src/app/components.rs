@@ -3,30 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_cluster::voters::{VoterFile, VoterManager};
+use castor_cluster::voters::VoterManager;
 use castor_replication::driver::{NetworkHandle, ReplicationHandle};
 
 use super::account_sources::AccountSources;
+use super::host::Host;
 use super::missing_entries::MissingEntryMonitor;
+use super::replica::RunningReplica;
+use super::state_folder::StoredState;
 use super::{AppError, documents};
 use castor_audit::Audit;
-use castor_cluster::documents::{Documents, LocalDocuments};
-use castor_cluster::keys::{self, KeyManager};
+use castor_cluster::documents::Documents;
+use castor_cluster::keys::{KeyManager, KeyManagerDeps};
 use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::snapshot::SessionSnapshots;
-use castor_cluster::tickets::{SessionLimitMetrics, Tickets};
+use castor_cluster::tickets::Tickets;
 use castor_config::LiveConfig;
 use castor_metadata::{MetadataFetcher, MetadataResolver};
 use castor_oidc_provider::OidcServer;
 use castor_operators::admin::Doctor;
-use castor_ops::capacity::{self, PeakRecorder};
+use castor_ops::capacity::{PeakRecorder, PeakRecorderParts};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
+use castor_ops::tasks::Supervisor;
 use castor_outbound::{OutboundClient, OutboundMetrics};
 use castor_preflight::NodeInputs;
 use castor_saml_idp::SamlIdp;
 use castor_server::tls::TlsAcceptor;
-use castor_sso::slo::{self, SingleLogout, SloMetrics};
+use castor_sso::slo::{SingleLogout, SloDependencies, SloMetrics};
 use castor_upstream::Upstreams;
 use castor_util::clock::{Clock, Rng};
 
@@ -37,8 +41,10 @@ pub struct NodeComponents {
     pub config: LiveConfig,
     /// The replica.
     pub handle: ReplicationHandle,
-    /// The replica's network. `None` in simulations.
-    pub network: Option<Arc<NetworkHandle>>,
+    /// The replica's network.
+    pub network: Arc<NetworkHandle>,
+    /// Runs and watches the background tasks.
+    pub tasks: Supervisor,
     /// The TLS acceptor of the public listener. `None` if it serves plain HTTP.
     pub tls: Option<TlsAcceptor>,
     /// The authentication handlers and attribute sources.
@@ -69,164 +75,121 @@ pub struct NodeComponents {
     pub slo: SingleLogout,
     /// Collects diagnostics for `castor doctor`.
     pub doctor: Doctor,
-    /// The hourly peaks of this node; absent in the simulated network, which has no disk.
-    pub recorder: Option<PeakRecorder>,
+    /// The hourly peaks of this node.
+    pub recorder: PeakRecorder,
     /// Tracks mass removals from the users file and the definitions folder.
     pub missing_entries: MissingEntryMonitor,
-    /// The documents of the cluster; absent in the simulated network, which has no disk.
-    pub documents: Option<Documents>,
-    /// Sends queries to peers. `None` in simulations, which have no links for them.
-    pub queries: Option<PeerQueries>,
-    /// The voter list; absent if it is fixed.
-    pub voters: Option<VoterManager>,
-    /// Log levels; absent if the node does not log.
-    pub logging: Option<Logging>,
-    /// The delays between attempts to send an email.
-    pub mail_retry_delays: &'static [Duration],
-}
-
-/// The components that the caller provides.
-#[derive(Debug)]
-pub struct BaseComponents {
-    /// The replica.
-    pub handle: ReplicationHandle,
-    /// The replica's network. `None` in simulations.
-    pub network: Option<Arc<NetworkHandle>>,
-    /// The documents on the disk; absent in the simulated network, which has no disk.
-    pub stored: Option<LocalDocuments>,
-    /// The stored voter list. Without it, the configured voters are fixed.
-    pub voter_file: Option<VoterFile>,
-    /// The audit log.
-    pub audit: Audit,
-    /// The Prometheus metrics.
-    pub metrics: Metrics,
-    /// The clock for certificates.
-    pub clock: Clock,
-    /// The source of random numbers.
-    pub rng: Rng,
-    /// Log levels; absent if the node does not log.
-    pub logging: Option<Logging>,
+    /// The documents of the cluster.
+    pub documents: Documents,
+    /// Sends queries to peers.
+    pub queries: PeerQueries,
+    /// The voter list.
+    pub voters: VoterManager,
+    /// The log levels.
+    pub logging: Logging,
     /// The delays between attempts to send an email.
     pub mail_retry_delays: &'static [Duration],
 }
 
 impl NodeComponents {
-    /// Builds the remaining components, and starts the tasks that send logout requests.
+    /// Builds the components around a running replica. None of them has a background task yet.
     ///
     /// # Errors
     ///
     /// Fails if a metric is already registered.
-    pub(super) fn new(inputs: &NodeInputs, mut base: BaseComponents) -> Result<Self, AppError> {
+    pub(super) fn new(
+        inputs: &NodeInputs,
+        host: &Host,
+        replica: &RunningReplica,
+        stored: StoredState,
+        audit: Audit,
+        metrics: Metrics,
+        tasks: Supervisor,
+    ) -> Result<Self, AppError> {
         let live = LiveConfig::from_loaded(inputs.loaded.clone());
-        let stored = base.stored.take();
-        let start_documents = |stored| documents::start(stored, inputs, &live, &base);
-        let (queries, documents) = stored.map(start_documents).transpose()?.unzip();
-
-        let BaseComponents {
-            handle,
-            audit,
-            metrics,
-            rng,
-            ..
-        } = base;
-        let (users, services) = (&inputs.users, &inputs.services);
-        if let Some(documents) = &documents {
-            documents::register_validators(documents, &live, services, &inputs.web);
-        }
+        let handle = replica.handle();
+        let rng = &host.rng;
         let registry = metrics.registry();
-        let upstreams = Upstreams::new(inputs.upstreams.clone(), registry);
+        inputs.users.pool().set_metrics(&metrics.shedding);
+
+        let queries = PeerQueries::new(handle.clone(), replica.network());
+        let documents = documents::build(
+            stored.documents,
+            inputs,
+            &live,
+            handle,
+            &queries,
+            rng,
+            registry,
+        )?;
+        documents::register_validators(&documents, &live, &inputs.services, &inputs.web);
+        let key_deps = KeyManagerDeps {
+            handle: handle.clone(),
+            live: live.clone(),
+            rng: rng.clone(),
+            documents: documents.clone(),
+        };
+
         let outbound_metrics = OutboundMetrics::register(registry)?;
         let outbound = OutboundClient::new(live.clone(), inputs.trust.clone(), outbound_metrics);
-        let limit_metrics = SessionLimitMetrics::register(registry)?;
-        let tickets = Tickets::new(handle.clone(), live.clone()).with_metrics(limit_metrics);
-        let saml = build_saml_idp(
-            documents.as_ref(),
-            queries.as_ref(),
-            &outbound,
-            &handle,
-            &metrics,
-        );
+        let tickets = Tickets::new(handle.clone(), live.clone(), registry)?;
+        let saml = build_saml_idp(inputs, &documents, &queries, &outbound, &metrics);
         let oidc = OidcServer::default();
-        let slo = SingleLogout::start(slo::SloDependencies {
+        let slo = SingleLogout::new(SloDependencies {
             config: live.clone(),
             tickets: tickets.clone(),
-            services: services.registry(),
+            services: inputs.services.registry(),
             outbound: outbound.clone(),
             audit: audit.clone(),
             metrics: SloMetrics::register(registry)?,
             builders: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
-        let deps = key_manager_deps(&handle, &live, &rng, documents.as_ref());
-        let build_recorder = |_| open_recorder(inputs, &live, &audit, &handle, &metrics);
+
         Ok(Self {
-            voters: open_voters(base.voter_file, documents.as_ref(), &live),
-            recorder: documents.as_ref().map(build_recorder).transpose()?,
-            keys: KeyManager::start(inputs.keys.clone(), deps, registry)?,
+            voters: VoterManager::new(stored.voters, live.clone(), documents.clone()),
+            recorder: open_recorder(inputs, &live, &audit, handle, &metrics)?,
+            keys: KeyManager::new(inputs.keys.clone(), key_deps, registry)?,
             snapshots: SessionSnapshots::new(&live.load(), handle.clone(), rng.clone()),
             accounts: AccountSources::new(inputs, &outbound, registry)?,
-            upstreams: upstreams?,
-            doctor: build_doctor(&live, queries.as_ref(), inputs, &handle, &metrics),
-            config: live,
-            handle,
-            network: base.network,
+            upstreams: Upstreams::new(inputs.upstreams.clone(), registry)?,
+            doctor: Doctor::new(&live, handle, &metrics.degraded, &inputs.services, &queries),
+            missing_entries: MissingEntryMonitor::new(inputs, &metrics.degraded),
             tls: inputs.tls.as_ref().map(TlsAcceptor::new),
+            config: live,
+            handle: handle.clone(),
+            network: replica.network(),
+            clock: host.clock.clone(),
+            rng: rng.clone(),
+            logging: host.logging.clone(),
+            mail_retry_delays: host.mail_retry_delays,
+            tasks,
             tickets,
             audit,
-            clock: base.clock,
-            rng,
             outbound,
             oidc,
             saml,
             slo,
-            missing_entries: MissingEntryMonitor::new(users, services, &metrics.degraded),
             documents,
             queries,
             metrics,
-            logging: base.logging,
-            mail_retry_delays: base.mail_retry_delays,
         })
     }
 }
 
-fn open_voters(
-    file: Option<VoterFile>,
-    documents: Option<&Documents>,
-    live: &LiveConfig,
-) -> Option<VoterManager> {
-    Some(VoterManager::new(file?, live.clone(), documents?.clone()))
-}
-
-fn key_manager_deps(
-    handle: &ReplicationHandle,
-    live: &LiveConfig,
-    rng: &Rng,
-    documents: Option<&Documents>,
-) -> keys::KeyManagerDeps {
-    keys::KeyManagerDeps {
-        handle: handle.clone(),
-        live: live.clone(),
-        rng: rng.clone(),
-        documents: documents.cloned(),
-    }
-}
-
 fn build_saml_idp(
-    documents: Option<&Documents>,
-    queries: Option<&PeerQueries>,
+    inputs: &NodeInputs,
+    documents: &Documents,
+    queries: &PeerQueries,
     outbound: &OutboundClient,
-    handle: &ReplicationHandle,
     metrics: &Metrics,
 ) -> SamlIdp {
-    let fetcher = documents
-        .zip(queries)
-        .map(|(documents, queries)| MetadataFetcher {
-            outbound: outbound.clone(),
-            documents: documents.clone(),
-            peers: queries.clone(),
-            node: handle.node().clone(),
-            fetches: metrics.saml_metadata_fetches.clone(),
-        });
-    SamlIdp::new(MetadataResolver::new(fetcher))
+    SamlIdp::new(MetadataResolver::new(MetadataFetcher {
+        outbound: outbound.clone(),
+        documents: documents.clone(),
+        peers: queries.clone(),
+        node: inputs.node.clone(),
+        fetches: metrics.saml_metadata_fetches.clone(),
+    }))
 }
 
 fn open_recorder(
@@ -235,27 +198,13 @@ fn open_recorder(
     audit: &Audit,
     handle: &ReplicationHandle,
     metrics: &Metrics,
-) -> Result<PeakRecorder, AppError> {
-    let deps = capacity::PeakRecorderParts {
+) -> prometheus::Result<PeakRecorder> {
+    let parts = PeakRecorderParts {
         replication: handle.clone(),
         config: live.clone(),
         audit: audit.clone(),
         password_cpu: inputs.users.hash_time().clone(),
         shedding: metrics.shedding.clone(),
     };
-    PeakRecorder::open(deps, metrics.registry()).map_err(AppError::from)
-}
-
-fn build_doctor(
-    live: &LiveConfig,
-    queries: Option<&PeerQueries>,
-    inputs: &NodeInputs,
-    handle: &ReplicationHandle,
-    metrics: &Metrics,
-) -> Doctor {
-    let doctor = Doctor::new(live, handle, &metrics.degraded).with_services(&inputs.services);
-    match queries {
-        Some(queries) => doctor.with_peer_queries(queries),
-        None => doctor,
-    }
+    PeakRecorder::open(parts, metrics.registry())
 }

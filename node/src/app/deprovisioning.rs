@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_replication::driver::ReplicationHandle;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::account_checks::wait_until_started;
 use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVAL_GRACE_PERIOD};
 use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
+use castor_ops::tasks::TaskRun;
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
 use castor_sso::factors::MfaManager;
 use castor_user::{User, UserName};
@@ -29,77 +29,85 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long the check of restored sessions may keep the node from serving.
 const MAX_START_DELAY: Duration = Duration::from_secs(10);
 
-/// Starts the task that watches the users file.
-pub(super) fn spawn(
-    users: &Arc<FileAuthenticator>,
-    admin: Admin,
-    factors: Option<MfaManager>,
-    handle: &ReplicationHandle,
-) -> JoinHandle<()> {
-    let (users, handle) = (Arc::clone(users), handle.clone());
-    tokio::spawn(async move {
-        wait_until_started(&handle).await;
+/// Applies the changes of the users file to sessions and passkeys. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Deprovisioner {
+    pub(super) users: Arc<FileAuthenticator>,
+    pub(super) admin: Admin,
+    pub(super) factors: MfaManager,
+    pub(super) handle: ReplicationHandle,
+}
+
+impl Deprovisioner {
+    /// Watches the users file. After a restart it checks at once, because the previous run may have
+    /// taken a notification without finishing the work.
+    pub(super) async fn run(self, run: TaskRun) {
+        wait_until_started(&self.handle).await;
         tokio::join!(
-            watch_removed_users(&admin, factors.as_ref(), &users),
-            watch_reassigned_names(&admin, &users, &handle)
+            self.watch_removed_users(run),
+            self.watch_reassigned_names(run)
         );
-    })
-}
-
-/// Ends the restored sessions of users who were disabled or replaced while no node was running.
-pub(super) async fn check_restored_sessions(
-    admin: Admin,
-    users: Arc<FileAuthenticator>,
-    handle: ReplicationHandle,
-) {
-    let check = async {
-        end_sessions(&admin, &users, || select_deprovisioned(&users)).await;
-        end_sessions(&admin, &users, || select_old_owners(&handle, &users)).await;
-    };
-    // After a timeout, the watching task ends the rest.
-    let _ = timeout(MAX_START_DELAY, check).await;
-}
-
-async fn watch_removed_users(
-    admin: &Admin,
-    factors: Option<&MfaManager>,
-    users: &Arc<FileAuthenticator>,
-) {
-    // Read again for each attempt, because a user may be back in the file.
-    let build_filter = || select_deprovisioned(users);
-    loop {
-        users.wait_for_deprovisioning().await;
-        end_sessions(admin, users, build_filter).await;
-        let mut delays = RECHECK_DELAYS.iter();
-        while let Some(delay) = delays.next() {
-            tokio::select! {
-                () = users.wait_for_deprovisioning() => delays = RECHECK_DELAYS.iter(),
-                () = sleep(*delay) => {}
-            }
-            end_sessions(admin, users, build_filter).await;
-        }
-        remove_passkeys(factors, users).await;
-        let users = Arc::clone(users);
-        let task = tokio::task::spawn_blocking(move || {
-            users.forget_deprovisioned(&users.deprovisioned_users())
-        });
-        // The task fails only if it panics, and the panic is already logged.
-        let _ = task.await;
     }
-}
 
-/// Ends the sessions of users whose name now has a different `id`.
-async fn watch_reassigned_names(
-    admin: &Admin,
-    users: &FileAuthenticator,
-    handle: &ReplicationHandle,
-) {
-    let build_filter = || select_old_owners(handle, users);
-    loop {
-        users.wait_for_reload().await;
-        end_sessions(admin, users, build_filter).await;
-        sleep(RECHECK_DELAYS[0]).await;
-        end_sessions(admin, users, build_filter).await;
+    /// Ends the restored sessions of users who were disabled or replaced while no node was running.
+    pub(super) async fn check_restored_sessions(&self) {
+        let check = async {
+            self.end_deprovisioned_sessions().await;
+            self.end_sessions_of_old_owners().await;
+        };
+        // After a timeout, the watching task ends the rest.
+        let _ = timeout(MAX_START_DELAY, check).await;
+    }
+
+    async fn watch_removed_users(&self, run: TaskRun) {
+        if run == TaskRun::First {
+            self.users.wait_for_deprovisioning().await;
+        }
+
+        loop {
+            self.end_deprovisioned_sessions().await;
+            let mut delays = RECHECK_DELAYS.iter();
+            while let Some(delay) = delays.next() {
+                tokio::select! {
+                    () = self.users.wait_for_deprovisioning() => delays = RECHECK_DELAYS.iter(),
+                    () = sleep(*delay) => {}
+                }
+                self.end_deprovisioned_sessions().await;
+            }
+
+            remove_passkeys(&self.factors, &self.users).await;
+            let users = Arc::clone(&self.users);
+            let forget = move || users.forget_deprovisioned(&users.deprovisioned_users());
+            castor_util::blocking::run(forget).await;
+
+            self.users.wait_for_deprovisioning().await;
+        }
+    }
+
+    /// Ends the sessions of users whose name now has a different `id`.
+    async fn watch_reassigned_names(&self, run: TaskRun) {
+        if run == TaskRun::First {
+            self.users.wait_for_reload().await;
+        }
+
+        loop {
+            self.end_sessions_of_old_owners().await;
+            sleep(RECHECK_DELAYS[0]).await;
+            self.end_sessions_of_old_owners().await;
+
+            self.users.wait_for_reload().await;
+        }
+    }
+
+    async fn end_deprovisioned_sessions(&self) {
+        // Select again for each attempt, because a user may be back in the file.
+        let select = || select_deprovisioned(&self.users);
+        end_sessions(&self.admin, &self.users, select).await;
+    }
+
+    async fn end_sessions_of_old_owners(&self) {
+        let select = || select_old_owners(&self.handle, &self.users);
+        end_sessions(&self.admin, &self.users, select).await;
     }
 }
 
@@ -150,10 +158,7 @@ fn find_old_owners(
 
 /// Disables the passkeys of removed users. If the file has no ids, such a passkey would otherwise
 /// unlock the next account with that name.
-async fn remove_passkeys(factors: Option<&MfaManager>, users: &FileAuthenticator) {
-    let Some(factors) = factors else {
-        return;
-    };
+async fn remove_passkeys(factors: &MfaManager, users: &FileAuthenticator) {
     for name in users.deprovisioned_users() {
         if users.has_user(&name).await == Some(false)
             && let Err(error) = factors.disable_passkeys(&UserName::from_stored(name)).await

@@ -1,14 +1,20 @@
 //! Validates the cluster's documents, and applies them on this node.
 
 use std::collections::HashSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use castor_documents::{DocumentId, DocumentVersion, SqliteDisk, VersionSet};
 use castor_replication::driver::ReplicationHandle;
+use prometheus::Registry;
+use tokio::task::JoinError;
 
 use super::AppError;
-use super::components::BaseComponents;
+use super::account_checks::has_restored_journal;
+use super::deprovisioning::Deprovisioner;
+use super::peer_health::PeerHealth;
 use super::saml::IdpRefresher;
 use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
@@ -29,18 +35,20 @@ use castor_services::ServiceRegistry;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::file::ServiceFolder;
 use castor_services::generations::{GenerationEnds, ServiceState, is_disabled};
+use castor_services::registry::RegistrySnapshot;
 use castor_services::stored::StoredDefinition;
 use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;
 use castor_util::BoxError;
-use castor_util::clock::Clock;
+use castor_util::clock::{Clock, Rng};
+use castor_util::{blocking, panics};
 use castor_web::Web;
 
 const PROBLEM_CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns whether an absent document store is a loss and not the sign of a new node. Call this
 /// before anything is written to the state folder.
-pub fn are_expected(config: &Config) -> bool {
+pub(super) fn are_expected(config: &Config) -> bool {
     let folder = &config.node.state_folder;
 
     // Only a node that has a document store writes `voters`, and it writes `keys` once it has
@@ -55,7 +63,7 @@ pub fn are_expected(config: &Config) -> bool {
 ///
 /// # Errors
 /// Fails if the file belongs to another program, another cluster or a later release.
-pub fn open(
+pub(super) fn open(
     config: &Config,
     are_expected: bool,
     clock: &Clock,
@@ -81,16 +89,15 @@ pub(super) async fn report_problems(documents: Documents, degraded: DegradedStat
 
     loop {
         let store = documents.clone();
-        if let Ok(problems) = tokio::task::spawn_blocking(move || store.problems()).await {
-            for problem in problems
-                .iter()
-                .filter(|problem| !reported.contains(*problem))
-            {
-                tracing::error!("documents: {problem}");
-            }
-            degraded.set("documents", join_lines(&problems));
-            reported = problems;
+        let problems = blocking::run(move || store.problems()).await;
+        for problem in problems
+            .iter()
+            .filter(|problem| !reported.contains(*problem))
+        {
+            tracing::error!("documents: {problem}");
         }
+        degraded.set("documents", join_lines(&problems));
+        reported = problems;
 
         // Each MFA login is a change, so a busy node would otherwise check all the time.
         tokio::time::sleep(PROBLEM_CHECK_PAUSE).await;
@@ -133,8 +140,8 @@ fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> ServiceT
     let mut transitions: ServiceTransitions = edits.iter().filter_map(classify).collect();
     if !transitions.is_empty() {
         // A definition may just have been moved into a file. Ignore reload errors, which the folder
-        // watcher reports.
-        let _ = services.reload();
+        // watcher reports, and panics, because this edit may be the one that removes their cause.
+        let _ = catch_unwind(AssertUnwindSafe(|| services.reload()));
         let files = services.files();
         transitions.retain(|id, _| !id.key.parse().is_ok_and(|id| files.contains_key(&id)));
     }
@@ -148,7 +155,10 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
         key: previous.id().key.clone(),
         text: text.into(),
     });
-    let before = ServiceState::parse(to_definition(previous).as_ref());
+    // It must be possible to replace a definition that makes the parser panic.
+    let parse_previous = || ServiceState::parse(to_definition(previous).as_ref());
+    let before = catch_unwind(AssertUnwindSafe(parse_previous)).unwrap_or(WithCredentials);
+
     match (before, ServiceState::parse(next.as_ref())) {
         (WithCredentials, Inactive) => Some(ServiceTransition::Disable),
         (Inactive, WithCredentials) => Some(ServiceTransition::Reenable),
@@ -161,31 +171,31 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
     }
 }
 
-/// Starts document replication. The node does not serve until `apply_changes` has caught up.
+/// Prepares document replication. The node does not serve until [`DocumentApplier`] has caught up.
 ///
 /// # Errors
 /// Fails if a metric is already registered.
-pub(super) fn start(
+pub(super) fn build(
     stored: LocalDocuments,
     inputs: &NodeInputs,
     live: &LiveConfig,
-    base: &BaseComponents,
-) -> Result<(PeerQueries, Documents), AppError> {
-    let handle = &base.handle;
+    handle: &ReplicationHandle,
+    queries: &PeerQueries,
+    rng: &Rng,
+    registry: &Registry,
+) -> Result<Documents, AppError> {
     handle.block_readiness(true);
 
-    let queries = PeerQueries::new(handle.clone(), base.network.clone());
     let services = Arc::clone(&inputs.services);
     let deps = DocumentsDeps {
         stored,
         config: live.clone(),
         handle: handle.clone(),
         queries: queries.clone(),
-        rng: base.rng.clone(),
+        rng: rng.clone(),
         transition_check: Arc::new(move |edits| find_transitions(&services, edits)),
     };
-    let documents = Documents::start(deps, base.metrics.registry());
-    Ok((queries, documents?))
+    Ok(Documents::new(deps, registry)?)
 }
 
 fn cluster_settings(versions: &VersionSet) -> ClusterSettingMap {
@@ -312,49 +322,113 @@ fn validate_definitions(
     Ok(notes)
 }
 
-/// Applies documents whenever they change. Lets the node serve once the initial sync has been
-/// applied.
-pub(super) async fn apply_changes(
-    documents: Documents,
-    live: LiveConfig,
-    handle: ReplicationHandle,
-    reloader: Arc<Reloader>,
-    saml: IdpRefresher,
-    services: Arc<ServiceRegistry>,
-    check_restored_sessions: impl Future<Output = ()>,
-) {
-    let mut changes = documents.subscribe();
-    documents.wait_until_caught_up().await;
-    let mut digests = (
-        *changes.borrow_and_update(),
-        documents.configuration_digest(),
-    );
-    apply(&documents, &live, &reloader).await;
-    saml.refresh().await;
-    documents.mark_applied(digests.1);
-    // Start tracking generations only now that the registry has the cluster's definitions.
-    super::generations::merge(&documents, &services);
-    let clock = handle.clone();
-    services.watch_generations(move || clock.now());
-    if super::account_checks::has_restored_journal(&handle).await {
-        revoke_disabled_services(&services, &handle);
-        check_restored_sessions.await;
-    }
-    handle.block_readiness(false);
-    while changes.changed().await.is_ok() {
-        let current = (
+/// Puts stored settings, definitions and keys into effect on this node. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct DocumentApplier {
+    pub(super) documents: Documents,
+    pub(super) live: LiveConfig,
+    pub(super) handle: ReplicationHandle,
+    pub(super) reloader: Arc<Reloader>,
+    pub(super) saml: IdpRefresher,
+    pub(super) services: Arc<ServiceRegistry>,
+    pub(super) deprovisioner: Deprovisioner,
+    pub(super) peers: PeerHealth,
+    /// Whether this process has loaded the stored definitions at least once.
+    pub(super) has_loaded_definitions: Arc<AtomicBool>,
+}
+
+impl DocumentApplier {
+    /// Applies the documents now and whenever they change. Lets the node serve once the initial sync
+    /// has been applied.
+    pub(super) async fn run(self) {
+        let documents = &self.documents;
+        let mut changes = documents.subscribe();
+        documents.wait_until_caught_up().await;
+
+        let mut digests = (
             *changes.borrow_and_update(),
             documents.configuration_digest(),
         );
-        let previous = std::mem::replace(&mut digests, current);
-        // Skip changes to other kinds of documents. A notification with no digest change means new
-        // data keys, which must be applied.
-        if previous.0 != current.0 && previous.1 == current.1 {
-            continue;
+        self.apply(digests.1).await;
+
+        while changes.changed().await.is_ok() {
+            let current = (
+                *changes.borrow_and_update(),
+                documents.configuration_digest(),
+            );
+            let previous = std::mem::replace(&mut digests, current);
+            // Skip changes to other kinds of documents. A notification with no digest change means
+            // new data keys, which must be applied.
+            if previous.0 != current.0 && previous.1 == current.1 {
+                continue;
+            }
+            self.apply(digests.1).await;
         }
-        apply(&documents, &live, &reloader).await;
-        saml.refresh().await;
-        documents.mark_applied(digests.1);
+    }
+
+    async fn apply(&self, configuration_digest: u128) {
+        let settings = cluster_settings(&self.documents.versions().read());
+        self.live.apply_cluster_settings(settings);
+
+        let loaded = self.reload("services").await;
+        if loaded.is_err() && self.handle.is_readiness_blocked() {
+            self.start_for_repair().await;
+        }
+        panics::propagate(loaded);
+        if !self.has_loaded_definitions.load(Ordering::Relaxed) {
+            self.track_generations().await;
+        }
+
+        // Announce which stored definitions are overridden by files. The node can serve without that.
+        let announced = self.reload("doctor").await;
+        self.saml.refresh().await;
+        self.documents.mark_applied(configuration_digest);
+        if self.handle.is_readiness_blocked() {
+            self.finish_startup().await;
+        }
+        panics::propagate(announced);
+    }
+
+    /// Reloads a component on a blocking thread. Fails if that panics.
+    async fn reload(&self, name: &'static str) -> Result<(), JoinError> {
+        let reloader = Arc::clone(&self.reloader);
+        blocking::spawn(move || reloader.reload_only(name)).await
+    }
+
+    /// Makes the node ready although it cannot load the definitions, unless a peer is ready. Only a
+    /// ready node accepts the change that removes the cause.
+    async fn start_for_repair(&self) {
+        if self.peers.has_ready_peer().await {
+            return;
+        }
+
+        // A file may admit a user whom a stored definition refuses, so refuse all services. This
+        // revokes no tokens, because generations are not tracked yet.
+        if !self.has_loaded_definitions.load(Ordering::Relaxed) {
+            self.services.replace(RegistrySnapshot::default());
+        }
+        self.finish_startup().await;
+    }
+
+    /// Call this when the registry first has the cluster's definitions. A later call would revoke
+    /// the tokens of disabled services again.
+    async fn track_generations(&self) {
+        let is_restored = has_restored_journal(&self.handle).await;
+
+        super::generations::merge(&self.documents, &self.services);
+        let clock = self.handle.clone();
+        self.services.watch_generations(move || clock.now());
+        if is_restored {
+            revoke_disabled_services(&self.services, &self.handle);
+        }
+        self.has_loaded_definitions.store(true, Ordering::Relaxed);
+    }
+
+    async fn finish_startup(&self) {
+        if has_restored_journal(&self.handle).await {
+            self.deprovisioner.check_restored_sessions().await;
+        }
+        self.handle.block_readiness(false);
     }
 }
 
@@ -367,18 +441,4 @@ fn revoke_disabled_services(services: &ServiceRegistry, handle: &ReplicationHand
         .filter(|service| is_disabled(service) && recorded.contains_key(&service.id));
     let ends = disabled.map(|service| (service.id, handle.now()));
     services.generations.merge(&ends.collect());
-}
-
-async fn apply(documents: &Documents, live: &LiveConfig, reloader: &Arc<Reloader>) {
-    live.apply_cluster_settings(cluster_settings(&documents.versions().read()));
-    let reloader = Arc::clone(reloader);
-    // Reloading parses definitions and compiles patterns.
-    let task = tokio::task::spawn_blocking(move || {
-        reloader.reload_only("services");
-        // Announce which stored definitions are overridden by files.
-        reloader.reload_only("doctor");
-    });
-    if let Err(error) = task.await {
-        tracing::error!(%error, "applying changed definitions and settings was interrupted");
-    }
 }

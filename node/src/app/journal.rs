@@ -5,10 +5,12 @@ use std::time::Duration;
 use castor_config::Config;
 use castor_journal::{JournalError, JournalFolder};
 use castor_ops::lifecycle;
+use castor_ops::tasks::Supervisor;
 use castor_replication::driver::ReplicationHandle;
 use castor_util::clock::Rng;
 
 use super::AppError;
+use super::tasks::watch_threads;
 
 /// How long an exit waits for a journal that is still being copied. A stalled disk ends the wait
 /// sooner.
@@ -38,6 +40,7 @@ pub(super) fn start(
     config: &Config,
     handle: &ReplicationHandle,
     rng: &Rng,
+    tasks: &Supervisor,
 ) -> Result<(), AppError> {
     if !config.tickets.has_journal() {
         return Ok(());
@@ -47,7 +50,11 @@ pub(super) fn start(
         handle.clone(),
         rng.clone(),
     );
-    spawned.map_err(|error| AppError::failed(format!("cannot start the journal's thread: {error}")))
+    let panics = spawned
+        .map_err(|error| AppError::failed(format!("cannot start the journal's thread: {error}")))?;
+
+    watch_threads(tasks, "journal_thread", &panics);
+    Ok(())
 }
 
 /// Writes the last changes. Call this after the listeners are closed.

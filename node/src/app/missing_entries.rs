@@ -5,7 +5,7 @@
 //! entries are missing, because on other nodes the files may really be damaged.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use castor_authn::file::FileAuthenticator;
 use castor_cluster::peer_query::PeerQueries;
 use castor_operators::admin::{Actor, Admin, AdminAccess, authorize};
 use castor_ops::degraded::DegradedState;
+use castor_preflight::NodeInputs;
 use castor_services::backup::BACKUP_FOLDER;
 use castor_services::file::ServiceFolder;
 
@@ -85,26 +86,24 @@ fn describe(missing: &MissingEntries) -> String {
 }
 
 impl MissingEntryMonitor {
-    /// Creates a monitor that reports to `degraded`.
-    pub fn new(
-        users: &Arc<FileAuthenticator>,
-        services: &Arc<ServiceFolder>,
-        degraded: &DegradedState,
-    ) -> Self {
-        Self {
+    /// Creates a monitor that reports to `degraded`. It saves the known entries in the state folder,
+    /// so that a mass removal is still detected after a restart. Blocking.
+    pub(super) fn new(inputs: &NodeInputs, degraded: &DegradedState) -> Self {
+        let NodeInputs {
+            users, services, ..
+        } = inputs;
+        let state_folder = &inputs.loaded.config.node.state_folder;
+        users.persist_state_in(state_folder.join("people"));
+        services.enable_backup(&state_folder.join(BACKUP_FOLDER));
+
+        let monitor = Self {
             users: Arc::clone(users),
             services: Arc::clone(services),
             degraded: degraded.clone(),
             logged: Arc::default(),
-        }
-    }
-
-    /// Saves the known entries in `folder`, so that a mass removal is still detected after a
-    /// restart. Blocking.
-    pub(super) fn persist_in(&self, folder: &Path) {
-        self.users.persist_state_in(folder.join("people"));
-        self.services.enable_backup(&folder.join(BACKUP_FOLDER));
-        self.report();
+        };
+        monitor.report();
+        monitor
     }
 
     fn missing(&self) -> Vec<MissingEntries> {
@@ -130,7 +129,7 @@ impl MissingEntryMonitor {
     }
 
     /// Updates the log, the status and the metrics. Call this after each reload.
-    pub fn report(&self) {
+    pub(super) fn report(&self) {
         let lines: Vec<String> = self.missing().iter().map(describe).collect();
         let message = (!lines.is_empty()).then(|| lines.join("\n"));
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -173,47 +172,44 @@ struct MissingEntriesQuery {
 
 /// The state of the administration endpoints.
 #[derive(Clone)]
-struct MissingEntriesApi {
+pub(super) struct MissingEntriesApi {
     monitor: MissingEntryMonitor,
     admin: Admin,
     node: String,
-    queries: Option<PeerQueries>,
+    queries: PeerQueries,
 }
 
-impl MissingEntryMonitor {
-    /// Returns the endpoints for `castor config confirm`, guarded by `access`. Also registers the
-    /// peer query handler.
-    pub(super) fn router(
-        &self,
-        components: &NodeComponents,
-        admin: &Admin,
-        access: AdminAccess,
-    ) -> Router {
-        let api = MissingEntriesApi {
-            monitor: self.clone(),
+impl MissingEntriesApi {
+    /// Creates the state, and registers its handler for peer queries.
+    pub(super) fn new(components: &NodeComponents, admin: &Admin) -> Self {
+        let api = Self {
+            monitor: components.missing_entries.clone(),
             admin: admin.clone(),
             node: components.handle.node().to_string(),
             queries: components.queries.clone(),
         };
-        if let Some(queries) = &api.queries {
-            let api = api.clone();
-            queries.register(TOPIC, move |_, query: MissingEntriesQuery| {
-                let api = api.clone();
+
+        let served = api.clone();
+        api.queries
+            .register(TOPIC, move |_, query: MissingEntriesQuery| {
+                let api = served.clone();
                 async move { api.query_local(query).await }
             });
-        }
+        api
+    }
+
+    /// Returns the endpoints for `castor config confirm`, guarded by `access`.
+    pub(super) fn router(&self, access: AdminAccess) -> Router {
         Router::new()
             .route("/admin/v1/missing", get(list))
             .route("/admin/v1/missing/confirm", post(confirm))
-            .with_state(api)
+            .with_state(self.clone())
             .layer(from_fn_with_state(Arc::new(access), authorize))
     }
-}
 
-impl MissingEntriesApi {
     async fn query_local(&self, query: MissingEntriesQuery) -> Option<NodeMissingEntries> {
         let (monitor, node) = (self.monitor.clone(), self.node.clone());
-        let task = tokio::task::spawn_blocking(move || NodeMissingEntries {
+        let task = castor_util::blocking::spawn(move || NodeMissingEntries {
             node,
             confirmed: monitor.confirm(&query.confirmed),
             missing: monitor.missing(),
@@ -223,17 +219,19 @@ impl MissingEntriesApi {
 
     async fn query_cluster(&self, confirmed: Vec<String>) -> Response {
         let query = MissingEntriesQuery { confirmed };
-        let (mut nodes, mut unresponsive) = (Vec::new(), Vec::new());
-        if let Some(queries) = &self.queries {
-            let responses =
-                queries.query_all::<Option<NodeMissingEntries>>(TOPIC, &query, PEER_TIMEOUT);
-            for (node, response) in responses.await {
-                match response {
-                    Ok(Some(response)) => nodes.push(response),
-                    _ => unresponsive.push(node.to_string()),
-                }
+        let responses =
+            self.queries
+                .query_all::<Option<NodeMissingEntries>>(TOPIC, &query, PEER_TIMEOUT);
+
+        let mut nodes = Vec::new();
+        let mut unresponsive = Vec::new();
+        for (node, response) in responses.await {
+            match response {
+                Ok(Some(response)) => nodes.push(response),
+                _ => unresponsive.push(node.to_string()),
             }
         }
+
         nodes.extend(self.query_local(query).await);
         nodes.sort_by(|entry, other| node_sort_key(&entry.node).cmp(&node_sort_key(&other.node)));
         Json(ClusterMissingEntries {

@@ -52,8 +52,7 @@ pub(super) async fn persist(path: PathBuf, network: Arc<NetworkHandle>) {
         if !addresses.is_empty() && addresses != stored {
             stored.clone_from(&addresses);
             let path = path.clone();
-            // The task fails only if it panics, and the panic is already logged.
-            let _ = tokio::task::spawn_blocking(move || write(&path, &addresses)).await;
+            castor_util::blocking::run(move || write(&path, &addresses)).await;
         }
     }
 }

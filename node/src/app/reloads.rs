@@ -49,9 +49,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, components: &NodeComponents) -
     let live = components.config.clone();
     reloader.add("services", [services.path().to_owned()], move || {
         services.set_names(ConfiguredNames::new(&live.load()));
-        if let Some(documents) = &documents {
-            load_definitions(&documents.versions().read(), &services);
-        }
+        load_definitions(&documents.versions().read(), &services);
         let reloaded = services.reload();
         monitor.report();
         reloaded?;
@@ -97,10 +95,7 @@ fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, components:
             tracing::error!("settings of the cluster are not in force on this node: {ignored}");
         }
         degraded.set("settings", (!ignored.is_empty()).then_some(ignored));
-        match &logging {
-            Some(logging) => Ok(logging.set_level(&live.load().log.level)?),
-            None => Ok(()),
-        }
+        Ok(logging.set_level(&live.load().log.level)?)
     });
 }
 
@@ -141,9 +136,7 @@ fn add_http_certificate(reloader: &mut Reloader, components: &NodeComponents) {
 }
 
 fn add_cluster_certificate(reloader: &mut Reloader, node: NodeName, components: &NodeComponents) {
-    let Some(network) = components.network.clone() else {
-        return;
-    };
+    let network = Arc::clone(&components.network);
     let (live, clock, metrics) = (
         components.config.clone(),
         components.clock.clone(),

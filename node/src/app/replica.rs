@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use castor_ops::capacity::MemoryBudget;
 use castor_proto::version::VersionRange;
-use castor_proto::voters::VoterSet;
 use castor_replication::driver::{
     self, Cluster, ClusterStartError, EventLoopParts, NetworkConfig, NetworkHandle,
     ReplicationHandle, network,
 };
 use castor_replication::engine::{self, EngineTuning};
 use prometheus::Registry;
-use tokio::task::JoinHandle;
 
+use super::host::HostNetwork;
+use super::state_folder::StoredState;
 use super::{AppError, peer_addresses};
 use castor_config::Config;
 use castor_config::types::{HostPort, SnapshotMode};
@@ -39,13 +39,12 @@ const DEFAULT_ROUTE_PROBES: [SocketAddr; 2] = [
 pub(super) struct RunningReplica(Cluster);
 
 impl RunningReplica {
-    /// Binds the cluster port and connects to the peers. `first_start` means that this node has
-    /// never run before.
+    /// Binds the cluster port and connects to the peers.
     pub(super) async fn start(
         inputs: &NodeInputs,
+        network: &dyn HostNetwork,
         registry: &Registry,
-        first_start: bool,
-        stored_voters: Option<VoterSet>,
+        stored: &StoredState,
     ) -> Result<Self, AppError> {
         let advertise = advertised_address(&inputs.loaded.config).await?;
         let (mut net, mut parts) = build_replica_parts(inputs, advertise, registry)?;
@@ -54,18 +53,23 @@ impl RunningReplica {
         if !net.seeds.is_empty() {
             net.last_addresses = peer_addresses::read(&peer_addresses::path(&inputs.loaded.config));
         }
+
         let max_bytes = MemoryBudget::for_process(&inputs.loaded.config).store_bytes;
+        let first_start = stored.is_first_start;
+        let stored_voters = stored.voters.names();
         let tune = parts.tune;
         parts.tune = Box::new(move |engine| {
             tune(engine);
             engine.first_start = first_start;
             engine.max_bytes = max_bytes;
-            engine.has_fixed_voters = false;
             if let Some(voters) = stored_voters {
                 engine.voters = voters;
             }
         });
-        let started = Cluster::run(net, Arc::clone(&inputs.identity), parts).await;
+
+        let started = network
+            .start_replication(net, Arc::clone(&inputs.identity), parts)
+            .await;
         started.map(Self).map_err(|error| map_start_error(&error))
     }
 
@@ -82,12 +86,6 @@ impl RunningReplica {
         Arc::clone(self.0.network())
     }
 
-    /// Starts the task that stores the addresses of the peers.
-    pub(super) fn persist_peer_addresses(&self, config: &Config) -> JoinHandle<()> {
-        let path = peer_addresses::path(config);
-        tokio::spawn(peer_addresses::persist(path, self.network()))
-    }
-
     /// Notifies the peers and stops replication.
     pub(super) async fn stop(self, timeout: Duration) {
         let _ = tokio::time::timeout(timeout, self.0.shutdown()).await;
@@ -99,7 +97,7 @@ impl RunningReplica {
 /// # Errors
 ///
 /// Fails if the system's random source is unavailable.
-pub fn build_replica_parts(
+fn build_replica_parts(
     inputs: &NodeInputs,
     advertise: SocketAddr,
     registry: &Registry,
@@ -172,6 +170,7 @@ fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) +
         engine.has_journal = has_journal;
         engine.restore_wait = micros(restore_wait);
         engine.voters = voters;
+        engine.has_fixed_voters = false;
         engine.max_lifetime_ms = 0;
         engine.tune(tuning);
     })

@@ -17,7 +17,8 @@ use castor_oidc_provider::OidcServer;
 use castor_ops::metrics::Metrics;
 use castor_saml_idp::SamlIdp;
 use castor_services::ServiceRegistry;
-use castor_util::clock;
+use castor_util::panics::{self, PanicRelay};
+use castor_util::{blocking, clock};
 
 /// How often metadata files are checked and due downloads are started.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,12 +29,13 @@ pub(super) struct IdpRefresher {
     oidc: OidcServer,
     saml: SamlIdp,
     services: Arc<ServiceRegistry>,
-    documents: Option<Documents>,
+    documents: Documents,
     tickets: Tickets,
     metrics: Metrics,
     /// The digest of the loaded keys. It is locked for a whole refresh, so that older state cannot
     /// overwrite newer.
     keys_digest: Arc<Mutex<Option<blake3::Hash>>>,
+    panics: PanicRelay,
 }
 
 impl IdpRefresher {
@@ -46,16 +48,17 @@ impl IdpRefresher {
             tickets: components.tickets.clone(),
             metrics: components.metrics.clone(),
             keys_digest: Arc::default(),
+            panics: PanicRelay::default(),
         }
     }
 
     /// Reloads keys and metadata, and updates the expiry and failure metrics.
+    ///
+    /// A panic fails [`Self::run`], whose restart refreshes again. It does not fail the caller,
+    /// because the metadata of one service must not keep all nodes from starting.
     pub(super) async fn refresh(&self) {
         let this = self.clone();
-        let task = tokio::task::spawn_blocking(move || this.refresh_blocking());
-        if let Err(error) = task.await {
-            tracing::error!(%error, "loading SAML keys and metadata was interrupted");
-        }
+        blocking::run(move || this.panics.catch(|| this.refresh_blocking())).await;
     }
 
     fn refresh_blocking(&self) {
@@ -98,15 +101,12 @@ impl IdpRefresher {
 
     /// Returns the keys of a document kind that this node can decrypt.
     fn decrypt_keys(&self, kind: &str) -> Vec<Zeroizing<String>> {
-        let Some(documents) = &self.documents else {
-            return Vec::new();
-        };
-        let stored = documents.versions().read();
+        let stored = self.documents.versions().read();
         let versions: Vec<DocumentVersion> = stored.by_kind(kind).cloned().collect();
         drop(stored);
         let mut keys = Vec::new();
         for version in versions {
-            match documents.plaintext(&version) {
+            match self.documents.plaintext(&version) {
                 Ok(key) => keys.extend(key),
                 Err(error) => tracing::error!(%error, kind, "a key cannot be decrypted"),
             }
@@ -130,7 +130,9 @@ impl IdpRefresher {
             let mut definitions = self.services.subscribe();
             let mut downloads = JoinSet::new();
             loop {
-                while downloads.try_join_next().is_some() {}
+                while let Some(joined) = downloads.try_join_next() {
+                    panics::propagate(joined);
+                }
                 // The node cannot store downloaded metadata until it is ready.
                 if self.tickets.readiness() == Readiness::Ready {
                     let now = clock::timestamp(self.tickets.wall_now());
@@ -144,7 +146,13 @@ impl IdpRefresher {
                 }
             }
         };
-        tokio::join!(refresh_loop, download_loop);
+
+        tokio::select! {
+            biased;
+            () = self.panics.clone().forward() => {}
+            () = refresh_loop => {}
+            () = download_loop => {}
+        }
     }
 }
 

@@ -76,6 +76,7 @@ const OTHER_CRATES: [(&str, &[&str]); 10] = [
         &[
             "castor-authn",
             "castor-config",
+            "castor-documents",
             "castor-loadtest",
             "castor-node",
             "castor-ops",
@@ -83,6 +84,7 @@ const OTHER_CRATES: [(&str, &[&str]); 10] = [
             "castor-proto",
             "castor-replication",
             "castor-server",
+            "castor-user",
             "castor-util",
         ],
     ),

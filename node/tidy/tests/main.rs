@@ -20,6 +20,7 @@ mod metrics;
 mod module_layers;
 mod modules;
 mod source;
+mod spawning;
 mod users;
 mod words;
 
@@ -62,6 +63,11 @@ fn crates_depend_only_downwards() {
 #[test]
 fn only_sources_and_codecs_create_users() {
     assert_no_findings("users", &users::check(&Repository::open()));
+}
+
+#[test]
+fn tasks_are_supervised_and_blocking_work_can_be_simulated() {
+    assert_no_findings("spawning", &spawning::check(&Repository::open()));
 }
 
 #[test]

@@ -211,7 +211,9 @@ impl Upstreams {
         // aborts them.
         let mut tasks = JoinSet::new();
         loop {
-            while tasks.try_join_next().is_some() {}
+            while let Some(joined) = tasks.try_join_next() {
+                castor_util::panics::propagate(joined);
+            }
             for provider in self
                 .all()
                 .iter()

@@ -2,6 +2,7 @@
 //! it do not rebuild the crates that only need these helpers.
 //!
 //! - [`clock`] is the only code that reads the clocks and the random source.
+//! - [`blocking`] runs work that blocks its thread, and [`panics`] passes on the panics of such work.
 //! - [`files`] has bounded reads and atomic writes, and [`text`] decodes text files.
 //! - [`mass_removal`] detects truncated lists.
 //! - [`placeholder`] recognizes masks and template variables in place of secrets.
@@ -10,10 +11,12 @@
 //! - [`percent`] and [`formatting`] format values.
 
 pub mod addresses;
+pub mod blocking;
 pub mod clock;
 pub mod files;
 pub mod formatting;
 pub mod mass_removal;
+pub mod panics;
 pub mod percent;
 pub mod placeholder;
 pub mod shedding;

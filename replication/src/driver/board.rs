@@ -180,9 +180,11 @@ impl GossipBoard {
         &self,
         live: impl Iterator<Item = (NodeName, &'a NodeState)>,
     ) {
-        let notes = live
-            .map(|(node, state)| (node, published_notes(state)))
-            .collect();
+        let notes = live.map(|(node, state)| (node, published_notes(state)));
+        self.set_peer_notes(notes.collect());
+    }
+
+    pub(super) fn set_peer_notes(&self, notes: BTreeMap<NodeName, GossipNotes>) {
         self.peer_notes
             .send_if_modified(|others| std::mem::replace(others, notes) != *others);
     }

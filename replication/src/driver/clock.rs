@@ -21,6 +21,8 @@ pub struct Clock(ClockSource);
 enum ClockSource {
     /// The machine's clocks, with the time since boot at the origin.
     System(Duration),
+    /// The runtime's monotonic clock from this origin, and the machine's wall clock.
+    Runtime(Instant),
     /// The runtime's clock, which a test can pause.
     Simulated {
         origin: Instant,
@@ -43,6 +45,13 @@ impl Clock {
         Self(ClockSource::System(since_boot()))
     }
 
+    /// Creates a clock whose monotonic time is the runtime's, and whose wall time is the machine's.
+    /// This is for a simulation that replaces the machine's wall clock.
+    #[must_use]
+    pub fn from_runtime() -> Self {
+        Self(ClockSource::Runtime(instant()))
+    }
+
     /// Creates a clock whose wall time starts at `wall` and advances with the runtime's time.
     #[must_use]
     pub fn simulated(wall: WallMs) -> Self {
@@ -57,7 +66,7 @@ impl Clock {
     #[must_use]
     pub fn now(&self) -> Now {
         let wall = match &self.0 {
-            ClockSource::System(_) => wall_ms(),
+            ClockSource::System(_) | ClockSource::Runtime(_) => wall_ms(),
             ClockSource::Simulated { wall, .. } => {
                 wall.saturating_add(milliseconds(self.elapsed()))
             }
@@ -80,7 +89,7 @@ impl Clock {
     #[must_use]
     pub fn readings(&self) -> u64 {
         match &self.0 {
-            ClockSource::System(_) => 0,
+            ClockSource::System(_) | ClockSource::Runtime(_) => 0,
             ClockSource::Simulated { readings, .. } => readings.load(Relaxed),
         }
     }
@@ -88,6 +97,7 @@ impl Clock {
     fn elapsed(&self) -> Duration {
         match &self.0 {
             ClockSource::System(origin) => since_boot().saturating_sub(*origin),
+            ClockSource::Runtime(origin) => origin.elapsed(),
             ClockSource::Simulated {
                 origin, readings, ..
             } => {

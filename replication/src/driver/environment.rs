@@ -1,7 +1,7 @@
 //! The system interfaces that the network uses, so that a simulation can replace them.
 //!
-//! QUIC, TLS, gossip, lanes and the engine run unchanged under simulation. Time and randomness are
-//! not here, because the driver gets both through `clock.rs`.
+//! QUIC, TLS, gossip, lanes and the engine run unchanged under simulation. Randomness is not here,
+//! because the driver gets it through `clock.rs`.
 
 use std::fmt;
 use std::io;
@@ -15,7 +15,7 @@ use quinn::{Runtime as _, TokioRuntime};
 use rustls::crypto::CryptoProvider;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::tls;
+use super::{Clock, tls};
 
 /// Kernel buffers, in bytes: enough for bursts of 64 full batches. The kernel may give less
 /// (net.core.rmem_max).
@@ -24,13 +24,15 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Opens the peer port; a second call returns the same socket, so that the network can restart.
 pub type BindFn = Arc<dyn Fn(SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + Sync>;
 
-/// The socket and the crypto provider that links use.
+/// The socket, the crypto provider and the clock that replication uses.
 #[derive(Clone)]
 pub struct NetworkEnvironment {
     /// Opens the peer port.
     pub bind: BindFn,
     /// The TLS crypto provider.
     pub provider: Arc<CryptoProvider>,
+    /// The engine's clock.
+    pub clock: Clock,
     /// Whether work may be done on other threads; a deterministic simulation must disable this.
     pub allow_threads: bool,
     /// The size of the socket's receive buffer, or 0 if unknown.
@@ -62,6 +64,7 @@ impl Default for NetworkEnvironment {
         Self {
             bind: bind_udp(Arc::clone(&receive_buffer_bytes)),
             provider: tls::provider(),
+            clock: Clock::new(),
             allow_threads: true,
             receive_buffer_bytes,
         }

@@ -485,7 +485,7 @@ mod tests {
 
     use super::*;
     use crate::driver::memory::MemoryNet;
-    use crate::driver::{Clock, EventLoopParts, assemble, fresh_incarnation};
+    use crate::driver::{Clock, EventLoopParts, ReplicationHandle, fresh_incarnation};
 
     fn name(text: &str) -> NodeName {
         NodeName::parse(text).unwrap()
@@ -553,31 +553,33 @@ mod tests {
         assert!(is_awaited(&[logout, used]));
     }
 
-    fn parts(ring: KeyRing) -> (EventLoopParts, Member) {
-        let me = Member {
+    /// Builds an event loop that receives only these network events.
+    fn build(events: mpsc::Receiver<NetEvent>) -> (ReplicationHandle, impl Future<Output = ()>) {
+        let parts = EventLoopParts {
             node: name("n1"),
             incarnation: fresh_incarnation().unwrap(),
-        };
-        let parts = EventLoopParts {
-            node: me.node.clone(),
-            incarnation: me.incarnation,
-            keyring: Arc::new(ring),
+            keyring: Arc::new(KeyRing::new(None, key(1), None).unwrap()),
             silent_seeds: 0,
             registry: prometheus::Registry::new(),
             tune: Box::new(|_| {}),
             digest_key: [0; 32],
             board: Arc::default(),
         };
-        (parts, me)
+        let (handle, mut inbox) = EngineInbox::open(parts, Clock::new()).unwrap();
+
+        let engine = inbox.build_engine().unwrap();
+        let (transport, _) = MemoryNet::default().join(&inbox);
+        let run = async move {
+            inbox.serve(engine, transport, events).await;
+        };
+        (handle, run)
     }
 
     #[tokio::test]
     async fn keyring_update_is_not_starved_by_network_events() {
         const WAITING: usize = 50 * MAX_INPUTS_PER_TURN;
-        let (parts, me) = parts(KeyRing::new(None, key(1), None).unwrap());
-        let (transport, _) = MemoryNet::default().join(&me);
         let (network, events) = mpsc::channel(WAITING);
-        let (handle, event_loop) = assemble(parts, transport, events, Clock::new()).unwrap();
+        let (handle, event_loop) = build(events);
         for _ in 0..WAITING {
             network
                 .try_send(NetEvent::Seeds(Default::default()))
@@ -603,10 +605,8 @@ mod tests {
 
     #[tokio::test]
     async fn first_fatal_reason_is_kept() {
-        let (parts, me) = parts(KeyRing::new(None, key(1), None).unwrap());
-        let (transport, _) = MemoryNet::default().join(&me);
         let (network, events) = mpsc::channel(4);
-        let (handle, event_loop) = assemble(parts, transport, events, Clock::new()).unwrap();
+        let (handle, event_loop) = build(events);
         let mut progress = handle.progress.clone();
         let watch = async {
             network.send(NetEvent::Fatal("first".into())).await.unwrap();

@@ -43,7 +43,7 @@ pub(super) struct EngineInbox {
     pub(super) progress: watch::Sender<NodeMilestones>,
     pub(super) logouts: mpsc::Sender<Entry>,
     pub(super) journal_jobs: mpsc::Sender<JournalJob>,
-    config: Config,
+    pub(super) config: Config,
     store: Arc<TicketStore>,
     stats: Arc<Stats>,
     silent_seeds: usize,
@@ -288,7 +288,7 @@ mod tests {
             node: handle.node().clone(),
             incarnation: next,
         };
-        let (transport, events) = MemoryNet::default().join(&me);
+        let (transport, events) = MemoryNet::default().join(&inbox);
         let engine = inbox.build_engine().unwrap();
         let after_restart = async {
             assert!(handle.ready_within(Duration::from_secs(10)).await);

@@ -77,7 +77,6 @@ use std::sync::Arc;
 use castor_proto::ids::{Incarnation, NodeName};
 use castor_proto::seal::keyring::KeyRing;
 use prometheus::Registry;
-use tokio::sync::mpsc;
 
 pub use advertise::{choose_advertise_address, source_address_for};
 pub use bans::BanList;
@@ -100,7 +99,6 @@ pub use transport::{NetEvent, Transport};
 pub use unreachable::{SeedProblem, UnreachableSeed};
 
 use crate::engine;
-use inbox::EngineInbox;
 
 /// The parameters of the event loop.
 pub struct EventLoopParts {
@@ -147,22 +145,4 @@ pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
     let mut bytes = [0; 16];
     fill_random(&mut bytes)?;
     Ok(Incarnation(bytes))
-}
-
-/// Connects an engine to a transport. The returned future runs until every handle is dropped.
-///
-/// # Errors
-/// Fails if a metric is already registered, or the system's random source fails.
-pub fn assemble<T: Transport>(
-    parts: EventLoopParts,
-    transport: T,
-    events: mpsc::Receiver<NetEvent>,
-    clock: Clock,
-) -> Result<(ReplicationHandle, impl Future<Output = ()> + Send), DriverStartError> {
-    let (handle, mut inbox) = EngineInbox::open(parts, clock)?;
-    let engine = inbox.build_engine()?;
-    let run = async move {
-        inbox.serve(engine, transport, events).await;
-    };
-    Ok((handle, run))
 }

@@ -187,6 +187,11 @@ impl Network {
         self.shared.fuse.blown().await
     }
 
+    /// Halts all network tasks, without notifying the peers.
+    pub(super) fn halt(&self) {
+        self.shared.fuse.blow("the network has ended".to_owned());
+    }
+
     /// Queues a message on its lane; never waits.
     ///
     /// # Errors

@@ -92,6 +92,11 @@ impl PanicFuse {
         tokio::spawn(self.guard(future));
     }
 
+    /// Blows the fuse without a panic.
+    pub(super) fn blow(&self, reason: String) {
+        self.0.send_replace(Some(reason));
+    }
+
     /// Returns when the fuse is blown, with the message of the panic.
     pub(super) async fn blown(&self) -> String {
         let mut blown = self.0.subscribe();

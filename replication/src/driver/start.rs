@@ -1,7 +1,8 @@
 //! Assembles one node's network, engine and handle, and runs them on a dedicated thread.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -12,12 +13,13 @@ use castor_proto::seal::KeyRing;
 use castor_proto::version::VersionRange;
 use prometheus::Registry;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::board::GossipBoard;
 use super::config::NetworkConfig;
 use super::inbox::EngineInbox;
 use super::link_metrics::LinkMetrics;
+use super::memory::{MemoryNet, MemoryTransport};
 use super::network::{Network, NetworkStartError as NetworkError};
 use super::panic_guard::{RestartBackoff, catch_panic};
 use super::peers::LinkInfo;
@@ -156,8 +158,8 @@ impl Cluster {
     ) -> Result<Self, ClusterStartError> {
         let metrics =
             LinkMetrics::register(&parts.registry).map_err(super::DriverStartError::Metrics)?;
-        let (handle, inbox) = EngineInbox::open(parts, Clock::new())?;
-        let network = Arc::new(NetworkHandle {
+        let (handle, inbox) = EngineInbox::open(parts, config.environment.clock.clone())?;
+        let links = Arc::new(QuicLinks {
             network: ArcSwapOption::empty(),
             identity: ArcSwap::new(identity),
         });
@@ -168,22 +170,50 @@ impl Cluster {
             config,
             inbox,
             metrics,
-            handle: Arc::clone(&network),
+            links: Arc::clone(&links),
             stopping,
             started: Some(started),
+            backoff: RestartBackoff::default(),
+            pause: Duration::ZERO,
+            _ended: ended_tx,
         };
-        std::thread::Builder::new()
-            .name("replication".into())
-            .spawn(move || {
-                supervisor.run();
-                // The caller may be gone.
-                ended_tx.send(()).ok();
-            })?;
+        if supervisor.config.environment.allow_threads {
+            std::thread::Builder::new()
+                .name("replication".into())
+                .spawn(move || supervisor.run_on_thread())?;
+        } else {
+            tokio::spawn(supervisor.run_as_task());
+        }
+
         let address = ready.await.map_err(|_| ClusterStartError::Ended)??;
         Ok(Self {
             handle,
             address,
-            network,
+            network: Arc::new(NetworkHandle(Links::Quic(links))),
+            stop,
+            ended,
+        })
+    }
+
+    /// Starts replication on the current runtime, linked with all nodes of an in-memory network.
+    /// They count as seeds that answer at once, in addition to `parts.silent_seeds`, which never
+    /// answer. The node has no address, and does not restart after a panic.
+    ///
+    /// # Errors
+    /// Fails if a metric is already registered, or the system's random source fails.
+    pub fn run_in_memory(
+        net: &MemoryNet,
+        parts: EventLoopParts,
+        clock: Clock,
+    ) -> Result<Self, ClusterStartError> {
+        let (stop, stopping) = oneshot::channel();
+        let (ended_tx, ended) = oneshot::channel();
+        let (handle, transport) = net.spawn(parts, clock, stopping, ended_tx)?;
+
+        Ok(Self {
+            handle,
+            address: (Ipv4Addr::UNSPECIFIED, 0).into(),
+            network: Arc::new(NetworkHandle(Links::Memory(transport))),
             stop,
             ended,
         })
@@ -201,19 +231,19 @@ impl Cluster {
 
     /// Every process that gossip knows, except this node.
     pub fn members(&self) -> Vec<MemberInfo> {
-        let network = self.network.network.load();
+        let network = self.network.quic();
         network.as_ref().map_or_else(Vec::new, |n| n.members())
     }
 
     /// The links that are up.
     pub fn links(&self) -> Vec<LinkInfo> {
-        let network = self.network.network.load();
+        let network = self.network.quic();
         network.as_ref().map_or_else(Vec::new, |n| n.links())
     }
 
     /// Returns the address that this node advertises.
     pub fn advertise(&self) -> SocketAddr {
-        let network = self.network.network.load();
+        let network = self.network.quic();
         network.as_ref().map_or(self.address, |n| n.advertise())
     }
 
@@ -228,7 +258,15 @@ impl Cluster {
 
 /// A handle to the current incarnation's network and certificate. It stays valid across restarts of
 /// replication.
-pub struct NetworkHandle {
+pub struct NetworkHandle(Links);
+
+enum Links {
+    Quic(Arc<QuicLinks>),
+    Memory(MemoryTransport),
+}
+
+struct QuicLinks {
+    /// Empty between two runs.
     network: ArcSwapOption<Network>,
     identity: ArcSwap<NodeIdentity>,
 }
@@ -251,17 +289,17 @@ impl NetworkHandle {
         query: &[u8],
         limit: Duration,
     ) -> Result<Vec<u8>, PeerQueryError> {
-        let network = self.network.load_full().ok_or(PeerQueryError::NoLink)?;
+        if let Links::Memory(transport) = &self.0 {
+            return transport.query(node, query, limit).await;
+        }
+
+        let network = self.quic().ok_or(PeerQueryError::NoLink)?;
         network.query(node, query, limit).await
     }
 
     /// The addresses of all members, dead ones included.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let members = self
-            .network
-            .load()
-            .as_ref()
-            .map(|network| network.members());
+        let members = self.quic().map(|network| network.members());
         members
             .into_iter()
             .flatten()
@@ -274,11 +312,23 @@ impl NetworkHandle {
     /// # Errors
     /// Fails if the certificate is unusable or for another node. The old one stays in use.
     pub fn set_identity(&self, identity: Arc<NodeIdentity>) -> Result<(), NetworkError> {
-        if let Some(network) = &*self.network.load() {
+        let Links::Quic(links) = &self.0 else {
+            return Ok(());
+        };
+
+        if let Some(network) = &*links.network.load() {
             network.set_identity(&identity)?;
         }
-        self.identity.store(identity);
+        links.identity.store(identity);
         Ok(())
+    }
+
+    /// Returns the QUIC network, if one is running.
+    fn quic(&self) -> Option<Arc<Network>> {
+        match &self.0 {
+            Links::Quic(links) => links.network.load_full(),
+            Links::Memory(_) => None,
+        }
     }
 }
 
@@ -299,16 +349,20 @@ struct Supervisor {
     config: NetworkConfig,
     inbox: EngineInbox,
     metrics: LinkMetrics,
-    handle: Arc<NetworkHandle>,
+    links: Arc<QuicLinks>,
     stopping: oneshot::Receiver<()>,
     /// Receives the result of the first start.
     started: Option<oneshot::Sender<Result<SocketAddr, ClusterStartError>>>,
+    backoff: RestartBackoff,
+    /// The delay before the next run.
+    pause: Duration,
+    /// Dropped last, which tells the owner that replication has ended.
+    _ended: oneshot::Sender<()>,
 }
 
 impl Supervisor {
-    fn run(mut self) {
-        let mut backoff = RestartBackoff::default();
-        let mut pause = Duration::ZERO;
+    /// Gives each run a runtime of its own, which takes the run's remaining tasks with it.
+    fn run_on_thread(mut self) {
         loop {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .max_blocking_threads(MAX_BLOCKING_THREADS)
@@ -318,9 +372,9 @@ impl Supervisor {
                 Ok(runtime) => runtime,
                 Err(error) => return self.report_started(Err(error.into())),
             };
+
             let started_at = clock::instant();
-            let outcome = runtime.block_on(self.run_once(pause));
-            self.handle.network.store(None);
+            let outcome = runtime.block_on(self.run_once());
             if matches!(outcome, RunOutcome::NetworkPanicked(_)) {
                 // Dropping a task that waits for a poisoned lock panics again, and a panic during a panic ends the
                 // process.
@@ -329,34 +383,53 @@ impl Supervisor {
                 // A DNS lookup that hangs must not delay the next run, or the exit.
                 runtime.shutdown_background();
             }
-            let why = match outcome {
-                RunOutcome::Stopped => return,
-                RunOutcome::ClockOverruled => {
-                    // Log reference: clock/ticket-time | The node was alone when it started | None. It adopts the ticket time of the others
-                    tracing::warn!(
-                        "ticket time differs from the majority; adopting theirs and bootstrapping again. The tickets are kept"
-                    );
-                    None
-                }
-                RunOutcome::EngineFailed(why) | RunOutcome::NetworkPanicked(why) => Some(why),
-            };
-            pause = backoff.next_delay(started_at + pause);
-            if let Some(why) = why {
+
+            if self.prepare_restart(outcome, started_at).is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Runs on the caller's runtime, where the remaining tasks of a run stay halted.
+    async fn run_as_task(mut self) {
+        loop {
+            let started_at = clock::instant();
+            let outcome = self.run_once().await;
+            if self.prepare_restart(outcome, started_at).is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Decides whether another run follows the one that began at `started_at`.
+    fn prepare_restart(&mut self, outcome: RunOutcome, started_at: Instant) -> ControlFlow<()> {
+        self.pause = self.backoff.next_delay(started_at + self.pause);
+        match outcome {
+            RunOutcome::Stopped => return ControlFlow::Break(()),
+            RunOutcome::ClockOverruled => {
+                // Log reference: clock/ticket-time | The node was alone when it started | None. It adopts the ticket time of the others
+                tracing::warn!(
+                    "ticket time differs from the majority; adopting theirs and bootstrapping again. The tickets are kept"
+                );
+            }
+            RunOutcome::EngineFailed(why) | RunOutcome::NetworkPanicked(why) => {
                 // Log reference: cluster/fault | A bug. Sessions are preserved | Report it
                 tracing::error!(
                     why,
-                    ?pause,
+                    pause = ?self.pause,
                     "replication failed and is restarting; report this bug. The tickets are kept"
                 );
                 self.metrics.record_restart("engine");
             }
-            self.metrics.reset_links();
-            if let Err(error) = self.next_incarnation() {
-                // Log reference: cluster/stopped
-                tracing::error!(%error, "cannot restart replication");
-                return;
-            }
         }
+
+        self.metrics.reset_links();
+        if let Err(error) = self.next_incarnation() {
+            // Log reference: cluster/stopped
+            tracing::error!(%error, "cannot restart replication");
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
     }
 
     /// Makes the next run a new incarnation, so that peers do not confuse it with the one whose
@@ -388,11 +461,11 @@ impl Supervisor {
         }
     }
 
-    async fn run_once(&mut self, pause: Duration) -> RunOutcome {
-        if timeout(pause, &mut self.stopping).await.is_ok() {
+    async fn run_once(&mut self) -> RunOutcome {
+        if timeout(self.pause, &mut self.stopping).await.is_ok() {
             return RunOutcome::Stopped;
         }
-        let identity = self.handle.identity.load_full();
+        let identity = self.links.identity.load_full();
         let ring = self.inbox.shared.keyring.load_full();
         let metrics = self.metrics.clone();
         let started = Network::start(self.config.clone(), &identity, ring, metrics).await;
@@ -411,7 +484,7 @@ impl Supervisor {
         };
         self.check_receive_buffer();
         let address = network.advertise();
-        self.handle.network.store(Some(Arc::new(network.clone())));
+        self.links.network.store(Some(Arc::new(network.clone())));
         self.report_started(Ok(address));
         let outcome = tokio::select! {
             served = catch_panic(self.inbox.serve(engine, network.clone(), events)) => {
@@ -428,6 +501,9 @@ impl Supervisor {
         if matches!(outcome, RunOutcome::Stopped | RunOutcome::ClockOverruled) {
             network.shutdown().await;
         }
+
+        network.halt();
+        self.links.network.store(None);
         outcome
     }
 }

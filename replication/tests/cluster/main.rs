@@ -26,6 +26,7 @@ struct ClusterFixture {
     ca: CertificateAuthority,
     keyring: Arc<KeyRing>,
     seeds: Vec<String>,
+    tune: fn(&mut castor_replication::engine::Config),
 }
 
 impl ClusterFixture {
@@ -36,6 +37,7 @@ impl ClusterFixture {
             ca: CertificateAuthority::create("test", wall_ms(), 1).unwrap(),
             keyring: Arc::new(KeyRing::new(None, key, None).unwrap()),
             seeds: Vec::new(),
+            tune: |_| {},
         }
     }
 
@@ -55,7 +57,7 @@ impl ClusterFixture {
             keyring: Arc::clone(&self.keyring),
             wire: VersionRange::capped(wire_max),
             registry: prometheus::Registry::new(),
-            tune: Box::new(|_| {}),
+            tune: Box::new(self.tune),
         })
         .await
         .unwrap()
@@ -351,12 +353,15 @@ async fn check_mixed_versions(version: WireVersion) {
 }
 
 #[tokio::test]
-async fn node_without_seeds_is_ready_within_a_second() {
-    let fixture = ClusterFixture::new();
+async fn node_without_seeds_is_ready_without_waiting_for_peers() {
+    let fixture = ClusterFixture {
+        // Far longer than the test waits.
+        tune: |engine| engine.bootstrap_wait = 3_600_000_000,
+        ..ClusterFixture::new()
+    };
     let node = fixture.start("node-a", 0).await;
-    let soon = tokio::time::timeout(Duration::from_secs(1), wait_ready(node.handle()));
-    soon.await
-        .expect("a node without seeds is ready immediately");
+    wait_ready(node.handle()).await;
+
     let forged = "ST-1-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-AAAA";
     let forged = TicketId::parse(forged).unwrap();
     let outcome = node.handle().claim(&forged, ClaimId([1; 16])).await;

@@ -1,6 +1,8 @@
-//! An HTTP client on the simulated network: one request at a time, with a persistent connection to
-//! each node.
+//! An HTTP client for the simulated machines: one request at a time, with a persistent connection
+//! to each node.
 
+use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,24 +11,44 @@ use http::{Request, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use turmoil::net::TcpStream;
 
-use crate::node::{HTTP_PORT, NODES, name};
+use crate::cluster::{ClusterHandle, NODES};
+use crate::files::{HTTP_PORT, OPS_PORT};
 
-/// Longer than any response of a running node may take.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// The URL below which users find the cluster.
+pub const BASE_URL: &str = "https://sso.example.org/cas";
 
-/// Connections of one caller.
-#[derive(Default)]
+/// The connections of one caller.
 pub struct SimHttpClient {
+    cluster: Rc<ClusterHandle>,
+    port: u16,
+    address: SocketAddr,
+    timeout: Duration,
     connections: [Option<SendRequest<Full<Bytes>>>; NODES],
 }
 
-pub fn base_url(node: usize) -> String {
-    format!("http://{}/cas", name(node))
-}
-
 impl SimHttpClient {
+    /// Creates the client of a user or a service.
+    pub fn public(cluster: Rc<ClusterHandle>) -> Self {
+        Self {
+            cluster,
+            port: HTTP_PORT,
+            address: SocketAddr::from(([198, 51, 100, 7], 50_000)),
+            timeout: Duration::from_secs(4),
+            connections: Default::default(),
+        }
+    }
+
+    /// Creates the client of an operator who is logged in to the node's machine.
+    pub fn operator(cluster: Rc<ClusterHandle>) -> Self {
+        Self {
+            port: OPS_PORT,
+            address: SocketAddr::from(([127, 0, 0, 1], 50_000)),
+            timeout: Duration::from_secs(10),
+            ..Self::public(cluster)
+        }
+    }
+
     /// Sends a request to a node. No request is sent twice: one that failed half-way may have had
     /// its effect.
     pub async fn call(
@@ -34,12 +56,8 @@ impl SimHttpClient {
         node: usize,
         call: HttpRequest,
     ) -> Result<HttpResponse, CallError> {
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.try_call(node, call)).await;
-        let response = response.unwrap_or(Err(CallError::Timeout));
-        if response.is_err() {
-            self.connections[node] = None;
-        }
-        response
+        let response = tokio::time::timeout(self.timeout, self.try_call(node, call)).await;
+        response.unwrap_or(Err(CallError::Timeout))
     }
 
     async fn try_call(
@@ -48,12 +66,10 @@ impl SimHttpClient {
         call: HttpRequest,
     ) -> Result<HttpResponse, CallError> {
         let broken = |error: hyper::Error| CallError::Broken(error.to_string());
-        let mut sender = self.sender(node).await?;
-        let response = sender
-            .send_request(build_request(call)?)
-            .await
-            .map_err(broken)?;
-        let (head, body) = response.into_parts();
+        let mut sender = self.take_connection(node).await?;
+        let response = sender.send_request(build_request(call)?).await;
+
+        let (head, body) = response.map_err(broken)?.into_parts();
         let body = body.collect().await.map_err(broken)?.to_bytes();
         self.connections[node] = Some(sender);
         Ok(HttpResponse {
@@ -64,18 +80,22 @@ impl SimHttpClient {
     }
 
     /// Returns the open connection if it is still usable, and otherwise a new one.
-    async fn sender(&mut self, node: usize) -> Result<SendRequest<Full<Bytes>>, CallError> {
+    async fn take_connection(
+        &mut self,
+        node: usize,
+    ) -> Result<SendRequest<Full<Bytes>>, CallError> {
         if let Some(mut existing) = self.connections[node].take()
             && existing.ready().await.is_ok()
         {
             return Ok(existing);
         }
-        let stream = TcpStream::connect((name(node), HTTP_PORT))
-            .await
-            .map_err(|error| CallError::Connect(error.to_string()))?;
+
+        let stream = self.cluster.ports[node].connect(self.port, self.address);
+        let stream = stream.ok_or_else(|| CallError::Connect("refused".to_owned()))?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| CallError::Connect(error.to_string()))?;
+
         // A connection error is reported through the pending request.
         tokio::spawn(async move {
             let _ = connection.await;
@@ -89,6 +109,7 @@ fn build_request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     let invalid = |error: &dyn std::fmt::Display| CallError::Url(format!("{}: {error}", call.url));
     let url: Uri = call.url.parse().map_err(|error| invalid(&error))?;
     let path = url.path_and_query().map_or("/", |path| path.as_str());
+
     let mut request = Request::builder()
         .method(&call.method)
         .uri(path)

@@ -1,20 +1,29 @@
-//! Writes the configuration files for the three nodes of a run.
+//! Writes the configuration of the three nodes, which is as `castor setup write` leaves it.
 
-use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
 
 use castor_authn::password::{self, Argon2Cost};
 use castor_config::ConfigSources;
 use castor_util::clock::Rng;
 use tempfile::TempDir;
 
-use crate::node::{BoxError, NODES, PEER_PORT, name};
+use crate::BoxError;
+use crate::cluster::{NODES, node_name};
 
-/// The number of users, named `user0` and so on.
+pub const PUBLIC_ORIGIN: &str = "https://sso.example.org";
+pub const HTTP_PORT: u16 = 8443;
+pub const OPS_PORT: u16 = 8444;
+pub const CLUSTER_PORT: u16 = 8445;
+/// The bearer token of the administration API.
+pub const ADMIN_TOKEN: &str = "0123456789abcdef-simulation";
+
+/// The number of users in the users file, named `user0` and so on.
 pub const USERS: usize = 20;
-/// The password of every user.
+/// The first password of every user.
 pub const PASSWORD: &str = "correct horse";
-/// The number of services.
+/// The number of services that are defined in a file.
 pub const SERVICES: u64 = 5;
 
 /// The lowest cost that Argon2 allows, since a run has hundreds of logins.
@@ -53,76 +62,138 @@ const SERVICE: &str = r#"{
 }
 "#;
 
+/// Returns the URL of a service that is defined in a file.
 pub fn service_url(number: u64) -> String {
     format!("http://app{number}.example.org/in?x=1")
 }
 
-/// A folder that is deleted after the run.
-pub struct ConfigFiles(TempDir);
+/// A folder that is deleted after the run. It is the working directory of the process.
+pub struct ConfigFiles {
+    _folder: TempDir,
+    password_hash: String,
+}
 
 impl ConfigFiles {
     /// Writes the files that nodes at these addresses need.
     pub fn write(addresses: &[IpAddr]) -> Result<Self, BoxError> {
-        let files = Self(tempfile::tempdir()?);
-        let put = |name: &str, text: &str| std::fs::write(files.path(name), text);
-        put("authority.pem", CA_PEM)?;
-        put("keyring", KEYRING)?;
-        put("users.toml", &render_users()?)?;
-        std::fs::create_dir(files.path("services"))?;
-        put("services/applications-1.json", SERVICE)?;
-        let seeds: Vec<String> = addresses
-            .iter()
-            .map(|ip| format!("{ip}:{PEER_PORT}"))
-            .collect();
-        for (index, address) in addresses.iter().enumerate() {
-            let name = name(index);
-            let (certificate, key) = IDENTITIES[index];
-            put(&format!("{name}.pem"), certificate)?;
-            put(&format!("{name}.key"), key)?;
-            let advertise = SocketAddr::new(*address, PEER_PORT);
-            put(
-                &format!("{name}.toml"),
-                &render_config(&name, advertise, &seeds),
-            )?;
+        let folder = tempfile::tempdir()?;
+        std::env::set_current_dir(folder.path())?;
+        let files = Self {
+            _folder: folder,
+            password_hash: password::hash(PASSWORD, MIN_HASH_COST, &Rng::system())?,
+        };
+
+        write_file("authority.pem", CA_PEM)?;
+        write_file("keyring", KEYRING)?;
+        files.write_users(&[])?;
+        std::fs::create_dir("services")?;
+        write_file("services/applications-1.json", SERVICE)?;
+
+        for (index, (certificate, key)) in IDENTITIES.iter().enumerate() {
+            let name = node_name(index);
+            write_file(&format!("{name}.pem"), certificate)?;
+            write_file(&format!("{name}.key"), key)?;
+            write_file(&format!("{name}.toml"), &render_config(index, addresses))?;
         }
         Ok(files)
     }
 
-    /// Where a node finds its configuration.
-    pub fn sources(&self, index: usize) -> ConfigSources {
+    /// Writes the users file, in which the users with these names are disabled.
+    pub fn write_users(&self, disabled: &[String]) -> io::Result<()> {
+        let mut text = String::new();
+        for number in 0..USERS {
+            let name = format!("user{number}");
+            text.push_str(&format!(
+                "[[user]]\nname = \"{name}\"\npassword = \"{}\"\ndisabled = {}\n\
+                 attributes = {{ mail = [\"{name}@example.org\"], shirt = {number} }}\n",
+                self.password_hash,
+                disabled.contains(&name),
+            ));
+        }
+        write_file("users.toml", &text)
+    }
+
+    /// Returns where a node finds its configuration.
+    pub fn sources(index: usize) -> ConfigSources {
         ConfigSources {
-            file: Some(self.path(&format!("{}.toml", name(index)))),
+            file: Some(stable_path(&format!("{}.toml", node_name(index)))),
             ..ConfigSources::default()
         }
     }
 
-    /// Returns the path of a file in the folder.
-    pub fn path(&self, name: &str) -> std::path::PathBuf {
-        Path::join(self.0.path(), name)
+    /// Returns the state folder of a node.
+    pub fn state_folder(index: usize) -> PathBuf {
+        stable_path(&format!("state-{}", node_name(index)))
     }
 }
 
-fn render_users() -> Result<String, BoxError> {
-    let mut text = String::new();
-    for number in 0..USERS {
-        let hash = password::hash(PASSWORD, MIN_HASH_COST, &Rng::system())?;
-        text.push_str(&format!(
-            "[[user]]\nname = \"user{number}\"\npassword = \"{hash}\"\n\
-             attributes = {{ mail = [\"user{number}@example.org\"], shirt = {number} }}\n"
-        ));
-    }
-    Ok(text)
+/// Returns a path that is the same in every run. Nodes put paths into messages to their peers.
+fn stable_path(name: &str) -> PathBuf {
+    PathBuf::from("/proc/self/cwd").join(name)
 }
 
-fn render_config(name: &str, advertise: SocketAddr, seeds: &[String]) -> String {
+fn write_file(name: &str, text: &str) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    std::fs::write(name, text)?;
+    std::fs::set_permissions(name, std::fs::Permissions::from_mode(0o600))
+}
+
+fn render_config(index: usize, addresses: &[IpAddr]) -> String {
+    let name = node_name(index);
+    let with_port = |ip: &IpAddr| format!("{ip}:{CLUSTER_PORT}");
+    let advertise = with_port(&addresses[index]);
+    let seeds: Vec<String> = addresses.iter().map(with_port).collect();
+    let voters: Vec<String> = (0..NODES).map(node_name).collect();
+
     format!(
-        "[node]\nname = \"{name}\"\n\
-         [cluster]\nname = \"sim\"\nlisten = \"0.0.0.0:{PEER_PORT}\"\nadvertise = \"{advertise}\"\n\
-         seeds = {seeds:?}\nca_file = \"authority.pem\"\ncertificate = \"{name}.pem\"\n\
-         key = \"{name}.key\"\nkeyring_file = \"keyring\"\n\
-         [authn.file]\npath = \"users.toml\"\n\
-         [authn.throttle]\nuser_failures = 1000\naddress_failures = 100000\n\
-         [services]\nfolder = \"services\"\n\
-         [audit]\noutput = \"file\"\nfile = \"/dev/null\"\n"
+        r#"
+[node]
+name = "{name}"
+state_folder = "state-{name}"
+threads = 1
+
+[http]
+listen = "127.0.0.1:{HTTP_PORT}"
+public_url = "{PUBLIC_ORIGIN}/cas"
+
+[ops]
+listen = "127.0.0.1:{OPS_PORT}"
+admin_socket = "admin-{name}"
+token = "{ADMIN_TOKEN}"
+
+[cluster]
+name = "sim"
+listen = "0.0.0.0:{CLUSTER_PORT}"
+advertise = "{advertise}"
+seeds = {seeds:?}
+ca_file = "authority.pem"
+certificate = "{name}.pem"
+key = "{name}.key"
+keyring_file = "keyring"
+
+[tickets]
+snapshot = "journal"
+
+[factors]
+voters = {voters:?}
+
+[authn.file]
+path = "users.toml"
+
+[authn.throttle]
+user_failures = 1000
+address_failures = 100000
+
+[services]
+folder = "services"
+
+[audit]
+output = "file"
+file = "/dev/null"
+
+[log]
+level = "error"
+"#
     )
 }

@@ -1,51 +1,106 @@
-//! Runs whole nodes in a simulated network: HTTP, pages, tickets, and replication with QUIC, TLS
-//! and gossip.
+//! Runs clusters of whole nodes in a deterministic simulation.
 //!
-//! Only sockets, clocks and random numbers are simulated. Each seed is a run of about 38 simulated
-//! seconds. Users and services call all nodes over HTTP during packet loss, duplication and two
-//! faults (a partition, a one-way partition, or a crash and restart); then the cluster must heal.
-//! Each run has its own process, so that earlier runs cannot influence it.
-//!
-//! `castor-turmoil --seeds 20` runs the first twenty seeds on two processors. Every fifth seed runs
-//! twice and must give the same trace, down to each byte of every datagram. `castor-turmoil --seed
-//! 7 --trace` replays one seed. The exit code is 1 on a violation.
+//! Each node is started as `castor serve` starts it. Only its [`machine`] is simulated: the clock,
+//! the random source, the disk and the network. There are two scenarios, [`tickets`] and
+//! [`security`]. Everything in a run follows from its seed, down to each byte between the nodes.
 
+mod campaign;
+mod chance;
 mod client;
-mod clock;
+mod cluster;
+mod directory;
 mod files;
-mod history;
-mod node;
-mod provider;
-mod random;
-mod run;
-mod socket;
-mod tcp;
+mod machine;
+mod planted;
+mod report;
+mod security;
+mod tickets;
 mod trace;
-mod workload;
 
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
-use node::BoxError;
+use clap::Parser;
+
+use campaign::{Expectation, Job};
+use machine::{clock, random};
+use planted::PlantedDefect;
+use report::RunReport;
+
+type BoxError = Box<dyn std::error::Error>;
 
 /// One seed in this many runs twice.
-const REPEAT_ONE_IN: u64 = 5;
+const REPEAT_ONE_IN: u64 = 10;
+/// The seeds of each scenario that the dose runs, besides those of `seeds.txt`.
+const DOSE: [(Scenario, u64); 2] = [(Scenario::Security, 3), (Scenario::Tickets, 5)];
+/// Unoptimized code keeps the large futures of a node on the stack.
+const STACK_BYTES: usize = 32 << 20;
+
+const EXAMPLES: &str = "\
+Without a scenario, this runs the dose: the seeds of seeds.txt, and the first of each scenario.
+The exit code is 1 if a promise is broken, or a kept seed no longer finds what it should.
+
+Examples:
+  castor-turmoil security --seeds 20
+  castor-turmoil security --from 1000 --minutes 60
+  castor-turmoil security --seed 7 --trace --log info
+  castor-turmoil security --seeds 20 --plant missing-is-empty";
+
+/// Runs clusters of whole nodes in a deterministic simulation.
+#[derive(Clone, Parser)]
+#[command(after_help = EXAMPLES)]
+struct Arguments {
+    scenario: Option<Scenario>,
+    /// Replay one seed.
+    #[arg(long, requires = "scenario", conflicts_with_all = ["seeds", "minutes"])]
+    seed: Option<u64>,
+    /// Run this many seeds. The default is 10, or with --minutes as many as fit.
+    #[arg(long, requires = "scenario")]
+    seeds: Option<u64>,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// Start no further seed after this time.
+    #[arg(long, requires = "scenario")]
+    minutes: Option<u64>,
+    /// How many seeds run at once.
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
+    /// Plant a defect, which the scenario `security` should find.
+    #[arg(long, requires = "scenario")]
+    plant: Option<PlantedDefect>,
+    /// End the run when it has shown this known defect.
+    #[arg(long, requires = "seed", value_name = "DEFECT")]
+    until: Option<String>,
+    /// Print every event.
+    #[arg(long, requires = "seed")]
+    trace: bool,
+    /// Print the log of the nodes, at this level or with these directives.
+    #[arg(long, requires = "seed", value_name = "LEVEL")]
+    log: Option<String>,
+    /// Print the result as JSON.
+    #[arg(long, requires = "seed", conflicts_with_all = ["trace", "log"])]
+    json: bool,
+}
+
+/// What happens in a run.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Scenario {
+    /// Many CAS tickets under short faults, with limits on delays and refusals.
+    Tickets,
+    /// The whole product under long and compound faults, against a reference model.
+    Security,
+}
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let number = |name: &str| {
-        let index = arguments.iter().position(|argument| argument == name)?;
-        arguments.get(index + 1)?.parse::<u64>().ok()
+    let arguments = Arguments::parse();
+    let result = match (arguments.scenario, arguments.seed) {
+        (Some(scenario), Some(seed)) => replay(scenario, seed, &arguments),
+        (Some(scenario), None) => Ok(run_seeds(scenario, &arguments)),
+        (None, _) => run_dose(arguments.jobs),
     };
-    let trace = arguments.iter().any(|argument| argument == "--trace");
-    let result = match (number("--seed"), number("--seeds")) {
-        (Some(seed), _) => run_one(seed, trace),
-        (None, Some(seeds)) => run_many(seeds, number("--from").unwrap_or(1)),
-        (None, None) => {
-            Err("usage: castor-turmoil --seeds N [--from SEED] | --seed N [--trace]".into())
-        }
-    };
+
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -56,115 +111,90 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one seed in this process, and prints the summary that [`run_many`] parses.
-fn run_one(seed: u64, trace: bool) -> Result<bool, BoxError> {
-    let thread =
-        std::thread::spawn(move || run::run(seed, trace).map_err(|error| error.to_string()));
-    let outcome = thread.join().map_err(|_| "the run panicked")??;
-    for violation in &outcome.violations {
-        println!("violation {violation}");
+fn run_dose(processes: usize) -> Result<bool, BoxError> {
+    let mut jobs = campaign::kept_jobs()?;
+    for (scenario, seeds) in DOSE {
+        jobs.extend((1..=seeds).map(|seed| random_job(scenario, seed, None)));
     }
-    println!(
-        "seed {seed} events {} {} datagrams {} {} simulated {} calls {} valid {} refused {} \
-         unanswered {}",
-        outcome.counts.events,
-        outcome.events_digest,
-        outcome.counts.datagrams,
-        outcome.datagrams_digest,
-        outcome.simulated_ms,
-        outcome.calls,
-        outcome.valid,
-        outcome.refused,
-        outcome.unanswered,
-    );
-    Ok(outcome.violations.is_empty())
+    Ok(campaign::run(jobs.into_iter(), processes, None))
 }
 
-#[derive(Default)]
-struct RunTotals {
-    seeds: u64,
-    simulated: u64,
-    calls: u64,
-    valid: u64,
-    unanswered: u64,
-    repeated: u64,
-    violations: u64,
+fn run_seeds(scenario: Scenario, arguments: &Arguments) -> bool {
+    let deadline = arguments
+        .minutes
+        .map(|minutes| castor_util::clock::monotonic() + Duration::from_secs(60 * minutes));
+    let seeds = arguments
+        .seeds
+        .unwrap_or(if deadline.is_some() { u64::MAX } else { 10 });
+
+    let seeds = arguments.from..arguments.from.saturating_add(seeds);
+    let jobs = seeds.map(|seed| random_job(scenario, seed, arguments.plant));
+    campaign::run(jobs, arguments.jobs, deadline)
 }
 
-/// Runs consecutive seeds, two at a time. Their number is fixed, so a slow machine tests the same as a fast one.
-fn run_many(seeds: u64, from: u64) -> Result<bool, BoxError> {
-    let (next, totals) = (AtomicU64::new(0), Mutex::new(RunTotals::default()));
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                let indexes = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
-                for index in indexes.take_while(|index| *index < seeds) {
-                    let seed = from.wrapping_add(index);
-                    if let Err(error) = check_seed(seed, &totals) {
-                        println!("seed {seed}: {error}");
-                        totals.lock().expect("not poisoned").violations += 1;
-                    }
-                }
-            });
-        }
-    });
-    let totals = totals.into_inner()?;
-    println!(
-        "{} seeds, {} simulated s of 3 nodes, {} HTTP calls, {} without an answer, {} tickets \
-         validated, {} seeds run twice with one trace, {} violations",
-        totals.seeds,
-        totals.simulated / 1_000,
-        totals.calls,
-        totals.unanswered,
-        totals.valid,
-        totals.repeated,
-        totals.violations
-    );
-    Ok(totals.violations == 0 && totals.seeds > 0)
+fn random_job(scenario: Scenario, seed: u64, planted: Option<PlantedDefect>) -> Job {
+    Job {
+        scenario,
+        seed,
+        planted,
+        expectation: Expectation::NoViolation,
+        is_repeated: seed % REPEAT_ONE_IN == 1,
+    }
 }
 
-fn check_seed(seed: u64, totals: &Mutex<RunTotals>) -> Result<(), BoxError> {
-    let (line, passed) = run_child(seed)?;
-    let second = if seed.is_multiple_of(REPEAT_ONE_IN) {
-        Some(run_child(seed)?.0)
+/// Runs one seed in this process, and prints its result.
+fn replay(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<bool, BoxError> {
+    if let Some(directives) = &arguments.log {
+        trace::print_node_log(directives)?;
+    }
+
+    // The thread must be new, because hash keys are drawn once for each thread.
+    let options = arguments.clone();
+    let simulate = move || simulate(scenario, seed, &options).map_err(|error| error.to_string());
+    let thread = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(simulate)?;
+    let report = thread.join().map_err(|_| "the run panicked")??;
+
+    if arguments.json {
+        println!("{}", serde_json::to_string(&report)?);
     } else {
-        None
-    };
-    let field = |name: &str| {
-        let mut words = line.split_whitespace().skip_while(|word| *word != name);
-        words
-            .nth(1)
-            .and_then(|word| word.parse::<u64>().ok())
-            .unwrap_or(0)
-    };
-    let mut totals = totals.lock().map_err(|_| "poisoned")?;
-    totals.seeds += 1;
-    totals.simulated += field("simulated");
-    totals.calls += field("calls");
-    totals.valid += field("valid");
-    totals.unanswered += field("unanswered");
-    totals.violations += u64::from(!passed);
-    match second {
-        Some(second) if second != line => {
-            return Err(format!("two runs differ:\n  {line}\n  {second}").into());
+        for finding in report.known_defects.values().chain(&report.violations) {
+            println!("{finding}");
         }
-        Some(_) => totals.repeated += 1,
-        None => {}
+        report.print_counts();
+        println!(
+            "seed {seed}: {} simulated s, digest {}, {} violations",
+            report.simulated_seconds,
+            report.digest,
+            report.violations.len()
+        );
     }
-    Ok(())
+    Ok(report.violations.is_empty())
 }
 
-/// Runs a seed in a child process. Returns its summary line and whether it passed.
-fn run_child(seed: u64) -> Result<(String, bool), BoxError> {
-    let output = Command::new(std::env::current_exe()?)
-        .args(["--seed", &seed.to_string()])
-        .stdin(Stdio::null())
-        .output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        println!("seed {seed} fails; replay it with `make turmoil SEED={seed}`\n{text}{stderr}");
-    }
-    let line = text.lines().last().unwrap_or_default().to_owned();
-    Ok((line, output.status.success()))
+fn simulate(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<RunReport, BoxError> {
+    // A node survives the panic of a task, but the run must not pass.
+    static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let default_hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        PANICS.lock().expect("not poisoned").push(panic.to_string());
+        default_hook(panic);
+    }));
+
+    random::seed(seed);
+    clock::freeze();
+    trace::begin(arguments.trace);
+    castor_util::blocking::simulate(|| Duration::from_millis(random::below(8)));
+
+    let mut report = match scenario {
+        Scenario::Tickets => tickets::run(seed)?,
+        Scenario::Security => security::run(seed, arguments.plant, arguments.until.clone())?,
+    };
+    report.simulated_seconds = clock::elapsed().as_secs();
+    report.digest = trace::end();
+    report
+        .violations
+        .append(&mut PANICS.lock().expect("not poisoned"));
+    Ok(report)
 }

@@ -146,7 +146,8 @@ fn spool_file_survives_output_without_successor() {
         host: "cas1".to_owned(),
     };
     let gauge = IntGauge::new("waiting", "Events that wait.").unwrap();
-    let remote = RemoteSink::start(collector, 10, gauge, Some(file.clone()), &[]).unwrap();
+    let panics = PanicRelay::default();
+    let remote = RemoteSink::start(collector, 10, gauge, Some(file.clone()), &[], panics).unwrap();
     remote.push("{}").unwrap();
     remote.flush_or_spool(Duration::ZERO);
     drop(remote.finish(Duration::from_secs(10)));

@@ -276,9 +276,14 @@ impl Documents {
     }
 
     /// Runs the initial sync, and then pulls from any peer whose digest differs.
-    pub(super) async fn run_anti_entropy(self) {
-        self.catch_up().await;
-        self.0.caught_up.send_replace(true);
+    pub async fn run_anti_entropy(self) {
+        // A previous run may have failed between storing versions and announcing them.
+        self.notify_changed();
+        if !self.is_caught_up() {
+            self.catch_up().await;
+            self.0.caught_up.send_replace(true);
+        }
+
         let mut peer_notes = self.0.handle.board().peer_notes();
         let mut rounds: BTreeMap<NodeName, u32> = BTreeMap::new();
         loop {

@@ -68,7 +68,7 @@ impl Documents {
         let store = Arc::clone(&self.0.store);
         let close = move || store.lock().unwrap_or_else(PoisonError::into_inner).close();
 
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(close).await {
+        if let Ok(Err(error)) = castor_util::blocking::spawn(close).await {
             tracing::warn!(%error, "cannot merge documents-wal into documents; keep both files together");
         }
     }

@@ -264,11 +264,12 @@ impl std::fmt::Debug for Documents {
 }
 
 impl Documents {
-    /// Starts replicating documents.
+    /// Answers the peers' queries from now on. Replication also needs tasks for
+    /// [`Self::run_anti_entropy`] and [`Self::finish_refill`].
     ///
     /// # Errors
     /// Fails if the metric is already registered.
-    pub fn start(deps: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
+    pub fn new(deps: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
         let DocumentsDeps {
             stored,
             config,
@@ -329,8 +330,6 @@ impl Documents {
         });
 
         this.publish_digest();
-        tokio::spawn(this.clone().run_anti_entropy());
-        tokio::spawn(this.clone().finish_refill());
         Ok(this)
     }
 
@@ -511,7 +510,7 @@ impl Documents {
         changes: &[DocumentChange],
     ) -> Result<Vec<String>, ValidationError> {
         let (this, changes) = (self.clone(), changes.to_vec());
-        let task = tokio::task::spawn_blocking(move || this.run_validators(&changes));
+        let task = castor_util::blocking::spawn(move || this.run_validators(&changes));
         task.await?
     }
 
@@ -610,7 +609,7 @@ impl Documents {
     /// Writes versions to the disk of this node.
     async fn write(&self, versions: Vec<DocumentVersion>) -> Result<WriteResult, DiskError> {
         let store = Arc::clone(&self.0.store);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = castor_util::blocking::spawn(move || {
             let mut store = store.lock().unwrap_or_else(PoisonError::into_inner);
             store.write(versions)
         });

@@ -122,7 +122,7 @@ impl Documents {
     ) -> Result<usize, DocumentChangeError> {
         let this = self.clone();
         // Planning parses and serializes megabytes of JSON.
-        let task = tokio::task::spawn_blocking(move || {
+        let task = castor_util::blocking::spawn(move || {
             let versions = this.versions().read();
             plan_import(&versions, entries, action, &this.0.rng)
         });

@@ -52,11 +52,11 @@ impl Documents {
         let marker = self.marker_path();
         // If the folder is not writable, the documents are not stored either.
         let write = move || files::replace(&marker, b"", files::PRIVATE);
-        let _ = tokio::task::spawn_blocking(write).await;
+        let _ = castor_util::blocking::run(write).await;
     }
 
     /// Returns when this node is not a refilled voter any more.
-    pub(super) async fn finish_refill(self) {
+    pub async fn finish_refill(self) {
         let source = self.wait_until_complete().await;
         if !matches!(source, DocumentSource::Peer(_)) && !self.marker_path().exists() {
             return;

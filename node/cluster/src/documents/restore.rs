@@ -134,7 +134,7 @@ impl Documents {
         let is_own_backup = self.restores_secrets(&restore);
         let this = self.clone();
         // The preview decrypts every MFA record.
-        let task = tokio::task::spawn_blocking(move || this.build_preview(restore, describer));
+        let task = castor_util::blocking::spawn(move || this.build_preview(restore, describer));
         let result = task.await;
         let (mut preview, changes) =
             result.map_err(|error| DocumentChangeError::Rejected(error.to_string()))??;

@@ -130,7 +130,7 @@ impl Documents {
         }
         let check = Arc::clone(&self.0.transition_check);
         // An import can have thousands of definitions, which the check parses.
-        let checked = tokio::task::spawn_blocking(move || (check(&edits), edits)).await;
+        let checked = castor_util::blocking::spawn(move || (check(&edits), edits)).await;
         let (transitions, edits) =
             checked.map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
         let delays = edits

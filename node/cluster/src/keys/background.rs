@@ -33,7 +33,7 @@ impl KeyManager {
         let _unsaved = self.0.unsaved.lock().await;
         let manager = self.clone();
         // Ignore a write error, because the document store already reports an unwritable folder.
-        let _ = tokio::task::spawn_blocking(move || {
+        castor_util::blocking::run(move || {
             manager.0.path.exists()
                 || file::write(&manager.0.path, &manager.state(), &manager.0.initial_keys).is_ok()
         })
@@ -71,7 +71,7 @@ impl KeyManager {
     }
 
     /// Merges the peers' announcements, and runs periodic maintenance.
-    pub(super) async fn run(self) {
+    pub async fn run(self) {
         let mut peer_notes = self.0.handle.board().peer_notes();
         let mut ticker = interval(MAINTENANCE_INTERVAL);
         let mut join_keys = self.0.join_keys.subscribe();

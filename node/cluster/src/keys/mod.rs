@@ -136,14 +136,14 @@ pub struct KeyManagerDeps {
     /// The source of new keys.
     pub rng: Rng,
     /// The documents, whose data keys are wrapped by the cluster's keys.
-    pub documents: Option<Documents>,
+    pub documents: Documents,
 }
 
 struct KeyManagerInner {
     handle: ReplicationHandle,
     live: LiveConfig,
     rng: Rng,
-    documents: Option<Documents>,
+    documents: Documents,
     path: PathBuf,
     initial_keys: Vec<KeyId>,
     state: Mutex<ClusterKeyState>,
@@ -175,11 +175,11 @@ pub struct KeyRotation {
 }
 
 impl KeyManager {
-    /// Announces this node's state, and starts the background task.
+    /// Announces this node's state. Following the peers needs a task for [`Self::run`].
     ///
     /// # Errors
     /// Fails if the metric is already registered.
-    pub fn start(
+    pub fn new(
         stored: StoredClusterKeys,
         deps: KeyManagerDeps,
         registry: &Registry,
@@ -216,7 +216,6 @@ impl KeyManager {
         let state = manager.state();
         manager.enforce_bans(&state);
         manager.publish(&state);
-        tokio::spawn(manager.clone().run());
         Ok(manager)
     }
 
@@ -254,10 +253,11 @@ impl KeyManager {
         &self,
         exposed_until: WallMs,
     ) -> Result<Option<KeyId>, KeyChangeError> {
-        let (Some(documents), Some(ring)) = (&self.0.documents, self.state().ring()) else {
+        let Some(ring) = self.state().ring() else {
             return Ok(None);
         };
-        documents
+        self.0
+            .documents
             .rotate_data_key(&ring, exposed_until)
             .await
             .map_err(|error| KeyChangeError::Secrets(error.to_string()))
@@ -299,9 +299,10 @@ impl KeyManager {
     }
 
     fn require_documents(&self) -> Result<(), KeyChangeError> {
-        match &self.0.documents {
-            Some(documents) if !documents.is_complete() => Err(KeyChangeError::MissingDocuments),
-            _ => Ok(()),
+        if self.0.documents.is_complete() {
+            Ok(())
+        } else {
+            Err(KeyChangeError::MissingDocuments)
         }
     }
 
@@ -311,14 +312,14 @@ impl KeyManager {
         if status.upgrade == UpgradeState::Open {
             return Err(KeyChangeError::UpgradePending);
         }
-        if let Some(documents) = &self.0.documents {
-            let peers = status.peers.into_iter().map(|peer| peer.node);
-            let peers = peers.filter(|node| !self.is_banned(node)).collect();
-            let down = documents.find_unresponsive(peers).await;
-            if !down.is_empty() {
-                return Err(KeyChangeError::Unreachable(down));
-            }
+
+        let peers = status.peers.into_iter().map(|peer| peer.node);
+        let peers = peers.filter(|node| !self.is_banned(node)).collect();
+        let down = self.0.documents.find_unresponsive(peers).await;
+        if !down.is_empty() {
+            return Err(KeyChangeError::Unreachable(down));
         }
+
         let state = self.state();
         let id = match state.next_key() {
             Some(next) => next.key.id(),
@@ -393,8 +394,8 @@ impl KeyManager {
         state: &ClusterKeyState,
         is_retiring: impl Fn(KeyId) -> bool,
     ) -> Result<(), KeyChangeError> {
-        if let (Some(documents), Some(ring)) = (&self.0.documents, state.ring()) {
-            let wrapped = documents.rewrap_data_keys(&ring, is_retiring).await;
+        if let Some(ring) = state.ring() {
+            let wrapped = self.0.documents.rewrap_data_keys(&ring, is_retiring).await;
             if let Err(error) = wrapped {
                 // Log reference: documents/old-key | The disk accepts no writes, so a key cannot be removed from the key ring | Free some
                 // space, or make the disk writable
@@ -471,9 +472,7 @@ impl KeyManager {
         let mut expired: Vec<KeyId> = keys.filter(|id| self.is_expired(&state, *id)).collect();
         if !expired.is_empty() {
             // A session may have begun when the configured lifetime was longer.
-            let Some((oldest, in_use)) = self.scan_sessions().await else {
-                return Ok(Vec::new());
-            };
+            let (oldest, in_use) = self.scan_sessions().await;
             // Dates move when the hosts' clocks step, so the key ids of the sessions are checked too.
             let keys = state.sorted_keys().into_iter().map(|entry| entry.key.id());
             let unused: Vec<KeyId> = keys.take_while(|id| !in_use.contains(id)).collect();
@@ -487,9 +486,9 @@ impl KeyManager {
 
     /// Returns when the oldest session began, or the current time if there is none, and the keys
     /// under which the sessions began.
-    async fn scan_sessions(&self) -> Option<(WallMs, BTreeSet<KeyId>)> {
+    async fn scan_sessions(&self) -> (WallMs, BTreeSet<KeyId>) {
         let handle = self.0.handle.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = castor_util::blocking::run(move || {
             let mut oldest = handle.now();
             let mut in_use = BTreeSet::new();
             handle.store().visit(TicketKind::Tgt, &mut |entry| {
@@ -505,7 +504,7 @@ impl KeyManager {
             });
             (handle.to_wall_time(oldest), in_use)
         });
-        task.await.ok()
+        task.await
     }
 
     fn is_expired(&self, state: &ClusterKeyState, id: KeyId) -> bool {
@@ -608,7 +607,7 @@ impl KeyManager {
         self.enforce_bans(&state);
         let (manager, stored) = (self.clone(), state.clone());
         let write = move || file::write(&manager.0.path, &stored, &manager.0.initial_keys);
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = castor_util::blocking::spawn(write).await;
         let written = written.unwrap_or_else(|error| Err(error.into()));
         if let Err(error) = written {
             let message = format!("{error:#}");

@@ -236,7 +236,7 @@ impl SessionSnapshots {
         };
         let (path, handle, rng) = (temp_path.to_owned(), self.handle.clone(), self.rng.clone());
         let write = move || file::write(&path, &header, handle.store(), &handle.keyring(), &rng);
-        let count = tokio::task::spawn_blocking(write).await??;
+        let count = castor_util::blocking::spawn(write).await??;
         self.barrier(
             &participants,
             participants.len(),

@@ -30,21 +30,10 @@ const GRACE_PERIOD_MS: u64 = 5_000;
 
 /// Counts evicted sessions and refused logins. Clones share their counters.
 #[derive(Clone, Debug)]
-pub struct SessionLimitMetrics(Option<IntCounterVec>);
-
-impl Default for SessionLimitMetrics {
-    /// Creates a no-op instance.
-    fn default() -> Self {
-        Self(None)
-    }
-}
+pub(super) struct SessionLimitMetrics(IntCounterVec);
 
 impl SessionLimitMetrics {
-    /// Registers the metric.
-    ///
-    /// # Errors
-    /// Fails if it is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = IntCounterVec::new(
             Opts::new(
                 "castor_tickets_user_limit_total",
@@ -56,13 +45,11 @@ impl SessionLimitMetrics {
         for outcome in ["ended", "refused"] {
             counter.with_label_values(&[outcome]);
         }
-        Ok(Self(Some(counter)))
+        Ok(Self(counter))
     }
 
     fn increment(&self, outcome: &str) {
-        if let Some(counter) = &self.0 {
-            counter.with_label_values(&[outcome]).inc();
-        }
+        self.0.with_label_values(&[outcome]).inc();
     }
 }
 

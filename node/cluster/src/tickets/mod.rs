@@ -35,14 +35,16 @@ use castor_proto::seal::KeyRing;
 use castor_proto::time::{TicketTime, WallMs};
 use castor_replication::driver::{Readiness, ReplicationError, ReplicationHandle, TicketLookup};
 use castor_replication::engine::{Connectivity, CreateTicketError};
+use prometheus::Registry;
 
 use castor_config::LiveConfig;
+use limit::SessionLimitMetrics;
 
 pub use castor_replication::engine::AcceptorSet;
 pub use consume::{ClaimRequest, ClaimedTicket, ConsumeOutcome, TicketDetails, TicketRejection};
 pub use device::{DeviceDecision, StoredDeviceRequest};
 pub use grant::{GrantId, OFFLINE_ACCESS_FORMAT, OfflineAccess, RefreshOutcome};
-pub use limit::{SessionLimitMetrics, SessionLimitTrigger};
+pub use limit::SessionLimitTrigger;
 pub use logout::{PendingLogout, VisitedServices, original_session, record_original_session};
 pub use marker::{MARKER_LIFETIME_MS, Marker};
 pub use once::{MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
@@ -136,19 +138,18 @@ impl From<ReplicationError> for TicketError {
 impl Tickets {
     /// Creates the interface to the replica behind `handle`. New tickets always use the current
     /// `config`.
-    pub fn new(handle: ReplicationHandle, config: LiveConfig) -> Self {
-        let limit_metrics = SessionLimitMetrics::default();
-        Self {
+    ///
+    /// # Errors
+    /// Fails if the metric is already registered.
+    pub fn new(
+        handle: ReplicationHandle,
+        config: LiveConfig,
+        registry: &Registry,
+    ) -> prometheus::Result<Self> {
+        Ok(Self {
             replica: Replica { handle, config },
-            limit_metrics,
-        }
-    }
-
-    /// Sets the metrics for the per-user session limit.
-    #[must_use]
-    pub fn with_metrics(mut self, metrics: SessionLimitMetrics) -> Self {
-        self.limit_metrics = metrics;
-        self
+            limit_metrics: SessionLimitMetrics::register(registry)?,
+        })
     }
 }
 

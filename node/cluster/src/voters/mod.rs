@@ -266,10 +266,7 @@ impl VoterManager {
             if has_changed || !file.is_stored {
                 (file.record, file.is_stored) = (record, false);
                 let copy = file.clone();
-                match tokio::task::spawn_blocking(move || copy.write())
-                    .await
-                    .ok()?
-                {
+                match castor_util::blocking::run(move || copy.write()).await {
                     Ok(()) => file.is_stored = true,
                     // Log reference: documents/not-stored
                     Err(error) if has_changed => {
@@ -280,7 +277,7 @@ impl VoterManager {
             }
             Some((action, file.is_stored))
         };
-        tokio::spawn(step).await.ok()?
+        castor_util::panics::propagate(tokio::spawn(step).await)?
     }
 }
 

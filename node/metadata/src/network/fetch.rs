@@ -76,7 +76,7 @@ impl MetadataFetcher {
         }
         let (checked, documents) = (job.clone(), self.documents.clone());
         let validate = move || checked.validate_response(response, previous, &documents, now);
-        let checked = tokio::task::spawn_blocking(validate).await;
+        let checked = castor_util::blocking::spawn(validate).await;
         let rejection = if feed.is_mdq() && is_new {
             FetchError::InvalidLookup
         } else {
@@ -107,7 +107,7 @@ impl MetadataFetcher {
         let documents = self.documents.clone();
         // During a partition, two nodes may have overwritten each other's parts.
         let check_parts = move || entry.load_compressed(documents.versions()).map(|_| entry);
-        tokio::task::spawn_blocking(check_parts).await.ok()?
+        castor_util::blocking::spawn(check_parts).await.ok()?
     }
 
     pub(super) fn cached_entry(&self, feed: &MetadataFeed, url: &str) -> Option<CachedMetadata> {

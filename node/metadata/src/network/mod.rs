@@ -26,6 +26,7 @@ use castor_services::ServiceRegistry;
 use castor_services::saml::{MetadataSource, SpSettings};
 use castor_util::boxed;
 use castor_util::clock;
+use castor_util::panics::propagate;
 use fetch::{FetchJob, add_elapsed};
 
 pub(crate) const MAX_CONCURRENT_DOWNLOADS: usize = 8;
@@ -61,9 +62,7 @@ impl MetadataResolver {
     /// slow link. A concurrent call fetches the remaining URLs.
     #[boxed]
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
-        let Some(fetcher) = &self.0.fetcher else {
-            return;
-        };
+        let fetcher = &self.0.fetcher;
         let nodes = fetcher.peers.reachable_peers().await;
         let rank = |url: &str| {
             let score =
@@ -106,7 +105,7 @@ impl MetadataResolver {
                 ));
             }
         }
-        self.run_due_jobs(fetcher, due, now).await;
+        self.run_due_jobs(due, now).await;
         let fetched_at = |source: &str| {
             let mut used = used.iter().filter(|(used, _)| used == source);
             used.next().map(|(_, fetched_at)| *fetched_at)
@@ -126,10 +125,10 @@ impl MetadataResolver {
     /// Runs each job, unless a peer is fetching its URL or has replaced its cache entry meanwhile.
     async fn run_due_jobs(
         &self,
-        fetcher: &MetadataFetcher,
         mut due: Vec<(FetchJob, FetchSchedule, Option<CachedMetadata>)>,
         now: Timestamp,
     ) {
+        let fetcher = &self.0.fetcher;
         let peer_fetches = if due.is_empty() {
             Vec::new()
         } else {
@@ -255,7 +254,8 @@ impl MetadataResolver {
         entity_id: &str,
         now: Timestamp,
     ) -> Option<watch::Receiver<()>> {
-        let (fetcher, url) = (self.0.fetcher.as_ref()?, feed.url_for(entity_id)?);
+        let fetcher = &self.0.fetcher;
+        let url = feed.url_for(entity_id)?;
         let refresh_interval = Duration::from_secs(settings.metadata.refresh_secs.into());
         let cached = fetcher.cached_entry(&feed, &url);
         let usable = cached
@@ -297,19 +297,24 @@ impl MetadataResolver {
         guard: watch::Sender<()>,
         now: Timestamp,
     ) -> watch::Receiver<()> {
-        let (this, done) = (self.clone(), guard.subscribe());
-        tokio::spawn(async move {
+        let this = self.clone();
+        let done = guard.subscribe();
+        let fetch = tokio::spawn(async move {
             this.run_fetch(&job, now).await;
             drop(guard);
+        });
+
+        let panics = self.0.download_panics.clone();
+        tokio::spawn(async move {
+            let joined = fetch.await;
+            panics.catch(|| propagate(joined));
         });
         done
     }
 
     /// Fetches one URL, and records the result in the metrics, the log and the attempts.
     async fn run_fetch(&self, job: &FetchJob, now: Timestamp) {
-        let Some(fetcher) = &self.0.fetcher else {
-            return;
-        };
+        let fetcher = &self.0.fetcher;
         let started = clock::timer_now();
         let _permit = if job.feed.is_mdq() {
             None

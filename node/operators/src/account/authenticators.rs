@@ -13,10 +13,7 @@ pub(super) const REMOVE_PATH: &str = "/remove";
 
 /// `POST /account/rename`
 pub(super) async fn rename(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let (id, new_name) = (request.form_field("factor"), request.form_field("name"));
     let rename = |record: &mut MfaRecord| record.rename(id, new_name).ok_or(());
     match factors
@@ -38,10 +35,7 @@ enum RemoveAuthenticatorError {
 
 /// `POST /account/remove`
 pub(super) async fn remove(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let (id, requirements) = (request.form_field("factor"), request.factor_requirements());
     let remove = |record: &mut MfaRecord| {
         let before = record.factors();

@@ -19,11 +19,8 @@ impl SignedInRequest {
     /// Returns the services for which the user has given consent or seen a notice, latest first.
     pub(super) async fn consent_rows(&self) -> Vec<Value> {
         let sso = &self.site.sso;
-        let Some(consents) = &sso.consents else {
-            return Vec::new();
-        };
         let identity = gate::resolve_account_id(&self.site.sso, &self.session.tgt.principal).await;
-        let granted = consents.list_for_user(self.user_name(), &identity);
+        let granted = sso.consents.list_for_user(self.user_name(), &identity);
         let row = |consent: &ServiceConsent| {
             let context = self.context();
             let names = consent.attributes.iter();
@@ -59,12 +56,11 @@ impl SignedInRequest {
 pub(super) async fn revoke(request: SignedInRequest) -> Response {
     let sso = &request.site.sso;
     let (user, service_id) = (request.user_name(), request.form_field("application"));
-    let Some(consents) = &sso.consents else {
-        return request.flash_error("", "account_not_saved", &[]);
-    };
     let identity =
         gate::resolve_account_id(&request.site.sso, &request.session.tgt.principal).await;
-    let revocation = consents.revoke(user, &identity, service_id, sso.replica.wall_now());
+    let revocation = sso
+        .consents
+        .revoke(user, &identity, service_id, sso.replica.wall_now());
     if let Err(error) = revocation.await {
         return request.save_failed(&error);
     }

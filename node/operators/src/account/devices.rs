@@ -12,10 +12,7 @@ pub(super) const END_SESSIONS_PATH: &str = "/end";
 
 /// `POST /account/forget`: forgets the browser in the field `browser`, or all if it is absent.
 pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let [selected] = match request.selectors(["browser"], &[]) {
         Ok(selectors) => selectors,
         Err(response) => return *response,

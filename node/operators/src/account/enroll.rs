@@ -195,9 +195,10 @@ pub(super) async fn begin(request: SignedInRequest, factor: Factor) -> Response 
 /// `POST /account/app-confirm`, `POST /account/key-confirm`: verifies the response and registers
 /// the authenticator.
 pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Response {
-    let (factors, record) = match (request.factors(), request.mfa_record()) {
-        (Ok(factors), Ok(record)) => (factors, record),
-        (Err(rejection), _) | (_, Err(rejection)) => return *rejection,
+    let factors = request.factors();
+    let record = match request.mfa_record() {
+        Ok(record) => record,
+        Err(rejection) => return *rejection,
     };
     let names = factor.names();
     if !request.owns_record(&record).await {
@@ -218,7 +219,7 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
     let codes = request.derive_recovery_codes(&kinds::for_factor(factor).encode_seed(&seed));
     if factor == Factor::Totp && factors.has_recovery_codes(&record, &codes) {
         // The form was accepted before, and its TOTP code may have expired since.
-        return request.finish_enrollment(factors, factor, seed.is_passkey, name, Some(codes));
+        return request.finish_enrollment(factor, seed.is_passkey, name, Some(codes));
     }
     let submission = FactorResponse {
         purpose: CodePurpose::Login,
@@ -283,7 +284,7 @@ async fn store_authenticator(
         Err(error) => return request.save_failed(&error),
     };
     let new_codes = has_new_codes.then_some(codes);
-    request.finish_enrollment(factors, factor, seed.is_passkey, name, new_codes)
+    request.finish_enrollment(factor, seed.is_passkey, name, new_codes)
 }
 
 impl SignedInRequest {
@@ -303,7 +304,6 @@ impl SignedInRequest {
     /// Audits the enrollment and notifies the user.
     fn finish_enrollment(
         &self,
-        factors: &MfaManager,
         factor: Factor,
         is_passkey: bool,
         name: String,
@@ -321,7 +321,7 @@ impl SignedInRequest {
             format!("{audit_label}: {name}"),
         );
         self.notify_user(event, self.form_field("sealed"));
-        bind_mfa_owner(context.sso, factors, &self.session.tgt.principal);
+        bind_mfa_owner(context.sso, &self.session.tgt.principal);
         match new_codes {
             Some(codes) => self.render_recovery_codes(codes, Some(context! { name, is_passkey })),
             None => self.flash_success("", &format!("account_{slug}_added"), &[("name", name)]),

@@ -49,7 +49,6 @@ use castor_sso::sign_in::factor_mail::notify_user;
 use castor_sso::sign_in::sites::{ACCOUNT, BuiltInSite};
 use castor_user::UserName;
 use castor_web::WebError;
-use castor_web::pages::ErrorPageKind;
 use castor_web::routing::{get, post};
 
 /// An authenticated request to the account page.
@@ -171,14 +170,8 @@ impl Site for AccountSite {
         &self.renderer
     }
 
-    fn check_access(
-        request: &UncheckedRequest<'_, Self>,
-        _: Option<&Peer>,
-    ) -> Result<(), Box<Response>> {
-        match &request.site.sso.factors {
-            Some(_) => Ok(()),
-            None => Err(Box::new(request.context.error(ErrorPageKind::NotFound))),
-        }
+    fn check_access(_: &UncheckedRequest<'_, Self>, _: Option<&Peer>) -> Result<(), Box<Response>> {
+        Ok(())
     }
 
     fn authorize(
@@ -209,14 +202,10 @@ impl Site for AccountSite {
                 request.refuse("pass", tgt.principal.name.as_str()),
             ));
         }
-        let record = sso
-            .factors
-            .as_ref()
-            .map(|factors| factors.load_record(&tgt.principal.name));
+        let record = sso.factors.load_record(&tgt.principal.name);
         let session_key = change.session.key();
-        let is_mfa_optional = record.is_some_and(|record| {
-            record.is_ok_and(|stored| stored.is_editable_without_mfa(&session_key))
-        });
+        let is_mfa_optional =
+            record.is_ok_and(|stored| stored.is_editable_without_mfa(&session_key));
         if request.auth_age_ms(tgt) <= max_age
             && (is_mfa_optional || tgt.principal.login.has_verified_factor())
         {
@@ -236,15 +225,13 @@ impl SignedInRequest {
         &self.session.tgt.principal.name
     }
 
-    /// Returns the MFA manager, or an error response.
-    fn factors(&self) -> Result<&MfaManager, Box<Response>> {
-        let factors = self.site.sso.factors.as_ref();
-        factors.ok_or_else(|| Box::new(self.context().error(ErrorPageKind::NotReady)))
+    fn factors(&self) -> &MfaManager {
+        &self.site.sso.factors
     }
 
     /// Returns the user's MFA record, or an error response.
     fn mfa_record(&self) -> Result<MfaRecord, Box<Response>> {
-        let record = self.factors()?.load_record(self.user_name());
+        let record = self.factors().load_record(self.user_name());
         record.map_err(|error| Box::new(self.admin_error_page(&error.into())))
     }
 

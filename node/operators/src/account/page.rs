@@ -23,10 +23,7 @@ const LOW_RECOVERY_CODES: usize = 4;
 
 /// `GET /account`
 pub(super) async fn show(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let record = match request.mfa_record() {
         Ok(record) => record,
         Err(response) => return *response,

@@ -30,7 +30,11 @@ impl SignedInRequest {
 
     /// Builds the template context for passkeys, or returns `None` if the user may not use them.
     pub(super) async fn passkey_context(&self, record: &MfaRecord) -> Option<Value> {
-        let factors = self.factors().ok().filter(|_| self.may_use_passkeys())?;
+        if !self.may_use_passkeys() {
+            return None;
+        }
+
+        let factors = self.factors();
         // Password managers delete passkeys that are missing from the list, so it must not come
         // from a lagging node.
         let quorum_record = match self.head.uri.query() {
@@ -56,10 +60,7 @@ pub(super) fn bind_owner(record: &mut MfaRecord, account_id: &AccountId) -> bool
 
 /// `POST /account/alone`: enables or disables passwordless login for a key.
 pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let (id, enable) = (
         request.form_field("factor"),
         request.form_field("alone") == "true",
@@ -107,7 +108,7 @@ pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
     }
     if has_changed && enable {
         request.notify_user(AccountEvent::PasskeyEnabled, &request.client.request_id);
-        bind_mfa_owner(context.sso, factors, &request.session.tgt.principal);
+        bind_mfa_owner(context.sso, &request.session.tgt.principal);
     }
     request.flash_success("", message_key, &[("name", name)])
 }

@@ -43,10 +43,7 @@ impl SignedInRequest {
 /// `POST /account/codes`: replaces the user's recovery codes. The new codes are shown only in this
 /// response.
 pub(super) async fn generate(request: SignedInRequest) -> Response {
-    let factors = match request.factors() {
-        Ok(factors) => factors,
-        Err(response) => return *response,
-    };
+    let factors = request.factors();
     let codes = RecoveryCode::new_set(&request.site.sso.rng.bytes());
     let key = factors.recovery_key(request.user_name());
     let expected_version = request.form_field("seen");

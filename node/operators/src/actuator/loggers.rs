@@ -10,10 +10,9 @@ use serde_json::{Map, Value, json};
 
 use super::Actuator;
 use super::input::{JsonOrForm, bad_request};
-use crate::admin::{Actor, error_response};
+use crate::admin::Actor;
 use castor_audit::AuditAction;
 use castor_ops::levels::{LEVELS, TargetLevel, is_target, parse_level};
-use castor_ops::logging::Logging;
 
 /// Spring's name for the level of every logger that has none of its own.
 const ROOT: &str = "ROOT";
@@ -27,10 +26,7 @@ pub(super) struct SetLevelRequest {
 
 /// `GET /loggers`.
 pub(super) async fn list(State(actuator): State<Actuator>) -> Response {
-    let Some(logging) = &actuator.logging else {
-        return logging_disabled();
-    };
-    let levels = logging.levels().all();
+    let levels = actuator.logging.levels().all();
     let loggers: Map<String, Value> = (levels.iter())
         .map(|level| (logger_name(level).to_owned(), level_to_json(level)))
         .collect();
@@ -39,9 +35,9 @@ pub(super) async fn list(State(actuator): State<Actuator>) -> Response {
 
 /// `GET /loggers/{name}`.
 pub(super) async fn show(State(actuator): State<Actuator>, Path(name): Path<String>) -> Response {
-    match resolve_target(&actuator, &name) {
-        Ok((logging, target)) => {
-            Json(level_to_json(&logging.levels().level_for(target))).into_response()
+    match resolve_target(&name) {
+        Ok(target) => {
+            Json(level_to_json(&actuator.logging.levels().level_for(target))).into_response()
         }
         Err(response) => *response,
     }
@@ -54,8 +50,8 @@ pub(super) async fn set(
     Path(name): Path<String>,
     JsonOrForm(requested): JsonOrForm<SetLevelRequest>,
 ) -> Response {
-    let (logging, target) = match resolve_target(&actuator, &name) {
-        Ok(found) => found,
+    let target = match resolve_target(&name) {
+        Ok(target) => target,
         Err(response) => return *response,
     };
     let requested = match requested
@@ -75,7 +71,7 @@ pub(super) async fn set(
         },
     };
     let resource = format!("{name} {}", requested.unwrap_or("as configured"));
-    match logging.set_override(target, requested) {
+    match actuator.logging.set_override(target, requested) {
         Ok(()) => {
             actuator
                 .admin
@@ -86,26 +82,16 @@ pub(super) async fn set(
     }
 }
 
-fn resolve_target<'a>(
-    actuator: &'a Actuator,
-    name: &'a str,
-) -> Result<(&'a Logging, Option<&'a str>), Box<Response>> {
-    let Some(logging) = &actuator.logging else {
-        return Err(Box::new(logging_disabled()));
-    };
+fn resolve_target(name: &str) -> Result<Option<&str>, Box<Response>> {
     if name.eq_ignore_ascii_case(ROOT) {
-        Ok((logging, None))
+        Ok(None)
     } else if is_target(name) {
-        Ok((logging, Some(name)))
+        Ok(Some(name))
     } else {
         Err(Box::new(bad_request(
             "the name of a logger is ROOT or a target of log lines, such as castor_cas",
         )))
     }
-}
-
-fn logging_disabled() -> Response {
-    error_response(StatusCode::NOT_FOUND, "this node writes no log")
 }
 
 fn logger_name(level: &TargetLevel) -> &str {

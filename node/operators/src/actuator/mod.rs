@@ -75,8 +75,8 @@ pub struct ActuatorParts {
     pub health: Health,
     /// The metrics registry.
     pub metrics: Metrics,
-    /// Log levels; absent if the node does not log.
-    pub logging: Option<Logging>,
+    /// The log levels.
+    pub logging: Logging,
 }
 
 impl std::ops::Deref for Actuator {

@@ -160,3 +160,85 @@ fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
     let pid = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     format!("uid {uid}{}{pid}", name.unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::body::Body;
+    use castor_config::value::SettingValue as _;
+    use tower::ServiceExt as _;
+
+    use super::*;
+
+    const TOKEN: &str = "0123456789abcdef-token";
+    const UNIX_PEER: PeerAddress = PeerAddress::Unix {
+        uid: 0,
+        gid: 0,
+        pid: Some(4711),
+    };
+
+    fn tcp_peer() -> PeerAddress {
+        PeerAddress::Tcp(([127, 0, 0, 1], 9).into())
+    }
+
+    /// Returns the status of a request for a route that `access` guards.
+    async fn send(
+        access: AdminAccess,
+        peer: Option<PeerAddress>,
+        authorization: Option<&str>,
+    ) -> u16 {
+        let guard = axum::middleware::from_fn_with_state(Arc::new(access), authorize);
+        let router = Router::new()
+            .route("/", axum::routing::get(async || ()))
+            .layer(guard);
+
+        let mut request = http::Request::get("/");
+        if let Some(value) = authorization {
+            request = request.header("authorization", value);
+        }
+        if let Some(address) = peer {
+            request = request.extension(Peer {
+                address,
+                tls: false,
+            });
+        }
+
+        let response = router.oneshot(request.body(Body::empty()).unwrap()).await;
+        response.unwrap().status().as_u16()
+    }
+
+    #[tokio::test]
+    async fn socket_needs_unix_peer() {
+        for (peer, status) in [(Some(UNIX_PEER), 200), (Some(tcp_peer()), 403), (None, 403)] {
+            assert_eq!(
+                send(AdminAccess::Socket, peer, None).await,
+                status,
+                "{peer:?}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn operations_listener_needs_token() {
+        let token = Secret::from_toml(&TOKEN.into(), std::path::Path::new("")).unwrap();
+        let valid = format!("Bearer {TOKEN}");
+        let invalid = format!("Bearer {TOKEN}x");
+
+        for (authorization, status) in [
+            (Some(valid.as_str()), 200),
+            (Some(invalid.as_str()), 401),
+            (Some(TOKEN), 401),
+            (Some("Bearer "), 401),
+            (None, 401),
+        ] {
+            for peer in [tcp_peer(), UNIX_PEER] {
+                let access = AdminAccess::Token(token.clone());
+                assert_eq!(
+                    send(access, Some(peer), authorization).await,
+                    status,
+                    "{authorization:?}"
+                );
+            }
+        }
+    }
+}

@@ -43,10 +43,10 @@ pub(crate) struct AccountLookup {
 impl AccountLookup {
     pub(super) fn new(parts: &AdminParts, sessions: SessionManager) -> Self {
         Self {
-            sources: Vec::new().into(),
+            sources: parts.sso.authn.handlers().clone(),
             handle: parts.replication.clone(),
-            config: parts.config.clone(),
-            throttle: parts.throttle.clone(),
+            config: parts.sso.config.clone(),
+            throttle: parts.sso.throttle.clone(),
             sessions,
         }
     }

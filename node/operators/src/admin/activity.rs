@@ -56,7 +56,7 @@ pub(crate) struct ClusterActivity {
 pub struct ActivityRecorder {
     replication: ReplicationHandle,
     audit: Audit,
-    peer_queries: Option<PeerQueries>,
+    peer_queries: PeerQueries,
     record: Arc<Mutex<NodeActivity>>,
 }
 
@@ -77,23 +77,25 @@ struct ActivitySample {
 }
 
 impl ActivityRecorder {
-    pub(super) fn new(replication: &ReplicationHandle, audit: &Audit) -> Self {
-        Self {
+    /// Creates a recorder that exchanges its record with the peers.
+    pub(super) fn new(
+        replication: &ReplicationHandle,
+        audit: &Audit,
+        queries: &PeerQueries,
+    ) -> Self {
+        let recorder = Self {
             replication: replication.clone(),
             audit: audit.clone(),
-            peer_queries: None,
+            peer_queries: queries.clone(),
             record: Arc::default(),
-        }
-    }
+        };
 
-    /// Exchanges records with the peers.
-    pub(super) fn connect(&mut self, queries: &PeerQueries) {
-        let recorder = self.clone();
+        let served = recorder.clone();
         queries.register(QUERY_TOPIC, move |_, (): ()| {
-            let recorder = recorder.clone();
+            let recorder = served.clone();
             async move { recorder.report().await }
         });
-        self.peer_queries = Some(queries.clone());
+        recorder
     }
 
     /// Takes samples until the task is aborted.
@@ -106,22 +108,24 @@ impl ActivityRecorder {
 
     /// Queries all nodes, and merges their records.
     pub(crate) async fn collect(&self) -> ClusterActivity {
+        let queries = &self.peer_queries;
+        let reachable = queries.reachable_peers().await;
+        let mut responses = queries.query_all(QUERY_TOPIC, &(), QUERY_TIMEOUT).await;
+        let mut peers = queries.peers().await;
+        peers.sort();
+        peers.dedup();
+
         let mut records = BTreeMap::new();
-        let (mut outdated, mut unresponsive) = (Vec::new(), Vec::new());
-        if let Some(queries) = &self.peer_queries {
-            let reachable = queries.reachable_peers().await;
-            let mut responses = queries.query_all(QUERY_TOPIC, &(), QUERY_TIMEOUT).await;
-            let mut peers = queries.peers().await;
-            peers.sort();
-            peers.dedup();
-            for peer in peers {
-                match responses.remove(&peer) {
-                    Some(Ok(record)) => drop(records.insert(peer.to_string(), record)),
-                    None if reachable.contains(&peer) => outdated.push(peer.to_string()),
-                    _ => unresponsive.push(peer.to_string()),
-                }
+        let mut outdated = Vec::new();
+        let mut unresponsive = Vec::new();
+        for peer in peers {
+            match responses.remove(&peer) {
+                Some(Ok(record)) => drop(records.insert(peer.to_string(), record)),
+                None if reachable.contains(&peer) => outdated.push(peer.to_string()),
+                _ => unresponsive.push(peer.to_string()),
             }
         }
+
         let minute = self.current_minute();
         records.insert(self.replication.node().to_string(), self.report().await);
         ClusterActivity {

@@ -49,7 +49,7 @@ pub(super) async fn create(
     if let Some(response) = reject_remote(&actor) {
         return response;
     }
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
@@ -128,7 +128,7 @@ fn prepare_restore(
     if let Some(response) = reject_remote(actor) {
         return Err(Box::new(response));
     }
-    let documents = admin.document_store()?.clone();
+    let documents = admin.documents.clone();
     let bad_request = |error: InvalidBackupError| {
         Box::new(error_response(StatusCode::BAD_REQUEST, error.to_string()))
     };

@@ -51,28 +51,18 @@ pub async fn run_capacity_updates(admin: Admin) {
 /// Evaluates the size of the cluster, and updates the metrics with the result.
 pub(crate) async fn evaluate_capacity(admin: &Admin) -> Result<CapacityAdvice, AdminError> {
     let cluster = collect_usage(admin).await?;
-    let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await?;
-    if let Some(recorder) = &admin.peak_recorder {
-        recorder.update_metrics(&advice);
-    }
+    let advice = castor_util::blocking::run(move || capacity::evaluate(&cluster)).await;
+    admin.peak_recorder.update_metrics(&advice);
     Ok(advice)
 }
 
 async fn collect_usage(admin: &Admin) -> Result<ClusterUsage, AdminError> {
-    let mut older_nodes = Vec::new();
-    if let Some(queries) = &admin.peer_queries {
-        older_nodes = queries.peers_lacking(QUERY_TOPIC).await;
-    }
-    let (mut histories, _) = query_peers::<LoadHistory>(
-        &admin.replication,
-        admin.peer_queries.as_ref(),
-        QUERY_TOPIC,
-        &(),
-    )
-    .await?;
-    if let Some(recorder) = &admin.peak_recorder {
-        histories.push(recorder.history().await);
-    }
+    let older_nodes = admin.peer_queries.peers_lacking(QUERY_TOPIC).await;
+    let (mut histories, _) =
+        query_peers::<LoadHistory>(&admin.replication, &admin.peer_queries, QUERY_TOPIC, &())
+            .await?;
+    histories.push(admin.peak_recorder.history().await);
+
     let to_usage = |(name, zone): (NodeName, Option<ZoneName>)| {
         let index = histories
             .iter()

@@ -17,16 +17,15 @@ use super::ownership::{
 };
 use castor_api::factors::{FactorsCleaned, OwnerStatus, OwnershipEntry, OwnershipReport};
 use castor_audit::AuditAction;
-use castor_cluster::documents::{DocumentChangeError, Documents};
+use castor_cluster::documents::DocumentChangeError;
 use castor_sso::consents::{ConsentRecord, ConsentStore};
 use castor_sso::factors::account_source;
 use castor_user::UserName;
 
-fn consent_store(documents: Option<&Documents>) -> Option<ConsentStore> {
-    documents
-        .filter(|store| store.is_caught_up())
-        .cloned()
-        .map(ConsentStore::new)
+/// Returns the consents, unless this node may still lack some of them.
+fn consent_store(admin: &Admin) -> Option<ConsentStore> {
+    let is_caught_up = admin.documents.is_caught_up();
+    is_caught_up.then(|| admin.sso.consents.clone())
 }
 
 async fn is_consent_orphaned(
@@ -46,7 +45,7 @@ pub(super) async fn list(
     Extension(actor): Extension<Actor>,
     Query(PageCursor { after }): Query<PageCursor>,
 ) -> Response {
-    let Some(consents) = consent_store(admin.cluster_documents()) else {
+    let Some(consents) = consent_store(&admin) else {
         return change_error_response(&DocumentChangeError::NotReady);
     };
     if after.is_empty() {
@@ -88,7 +87,7 @@ pub(super) async fn clean(
     Extension(actor): Extension<Actor>,
     Json(UserListRequest { users }): Json<UserListRequest>,
 ) -> Response {
-    let Some(consents) = consent_store(admin.cluster_documents()) else {
+    let Some(consents) = consent_store(&admin) else {
         return change_error_response(&DocumentChangeError::NotReady);
     };
     let mut removed = Vec::new();

@@ -113,7 +113,7 @@ fn prepare_changes(
     requests: Vec<ChangeRequest>,
 ) -> Result<(Documents, Vec<DocumentChange>), Box<Response>> {
     let kind = parse_kind(kind).ok_or_else(|| Box::new(unknown_kind()))?;
-    let documents = admin.documents()?.clone();
+    let documents = admin.complete_documents()?.clone();
     let changes = parse_changes(kind, requests);
     let changes = changes
         .map_err(|error| Box::new(error_response(StatusCode::BAD_REQUEST, error.to_string())))?;
@@ -129,7 +129,7 @@ async fn reject_duplicate_sps(
 ) -> Result<(Vec<DocumentChange>, Vec<ServiceIdentity>), DocumentChangeError> {
     let (services, store) = (Arc::clone(services), documents.clone());
     // This may parse thousands of definitions.
-    let job = tokio::task::spawn_blocking(move || {
+    let job = castor_util::blocking::spawn(move || {
         let (duplicates, providers) = find_duplicate_sps(&services, &store, &changes);
         match duplicates.as_slice() {
             [] => Ok((changes, providers)),
@@ -213,7 +213,7 @@ pub(super) async fn list(State(admin): State<Admin>, Path(kind): Path<String>) -
     let Some(kind) = parse_kind(&kind) else {
         return unknown_kind();
     };
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
@@ -238,7 +238,7 @@ pub(super) async fn history(
     let Some(kind) = parse_kind(&kind) else {
         return unknown_kind();
     };
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents,
         Err(response) => return *response,
     };

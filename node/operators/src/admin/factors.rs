@@ -103,7 +103,7 @@ pub(crate) async fn user_factors(
     let resource = format!("user={}", admin.accounts.audit_name(user).await);
     admin.audit_action(access.actor(), AuditAction::SecondFactorsListed, resource);
 
-    let record = admin.second_factors()?.find(&TypedName::new(user))?;
+    let record = admin.factors.find(&TypedName::new(user))?;
     access.check(UserAction::View, user).await?;
     Ok(record)
 }
@@ -120,7 +120,7 @@ pub(crate) async fn find_factors(
         None => {
             let resource = "everybody".to_owned();
             admin.audit_action(access.actor(), AuditAction::SecondFactorsListed, resource);
-            let factors = admin.second_factors()?.clone();
+            let factors = admin.factors.clone();
             admin
                 .scanner
                 .run_scan(move |_| factors.list_records())
@@ -161,16 +161,12 @@ pub(crate) fn account_url(config: &LiveConfig) -> Option<String> {
 
 /// Returns a reason to suspect that the name is mistyped, which would make a bypass code
 /// useless.
-pub(crate) async fn check_reset_target(
-    factors: Option<&MfaManager>,
-    accounts: &AccountLookup,
-    user: &str,
-) -> Option<MfaUserError> {
-    let record = factors?.find(&TypedName::new(user)).ok()?;
+pub(crate) async fn check_reset_target(admin: &Admin, user: &str) -> Option<MfaUserError> {
+    let record = admin.factors.find(&TypedName::new(user)).ok()?;
     if record.is_protected() || record.is_locked_out() || record.pending_reset.is_some() {
         return None;
     }
-    Some(accounts.classify_unenrolled_user(user).await)
+    Some(admin.accounts.classify_unenrolled_user(user).await)
 }
 
 /// Like `check_reset_target`, but ignores an earlier bypass code, which may also have been
@@ -224,9 +220,7 @@ async fn perform_reset(
     user: &UserName,
     expected_version: Option<&str>,
 ) -> Result<MfaResetResult, DocumentChangeError> {
-    let factors = admin
-        .second_factors()
-        .map_err(|_| DocumentChangeError::NotReady)?;
+    let factors = &admin.factors;
     let needs_approval = admin.config.load().factors.reset_needs_two;
     let expected_version = move_factors_of_renamed_owner(
         &admin.accounts,
@@ -292,8 +286,8 @@ async fn perform_reset(
     })
 }
 
-fn to_mfa_user(record: &MfaRecord, now: WallMs, factors: Option<&MfaManager>) -> MfaUser {
-    let active_bypass = factors.and_then(|factors| factors.active_bypass_code(record));
+fn to_mfa_user(record: &MfaRecord, now: WallMs, factors: &MfaManager) -> MfaUser {
+    let active_bypass = factors.active_bypass_code(record);
     let day_bypass = active_bypass.map(|bypass| DayBypassInfo {
         until: clock::format_timestamp(bypass.until),
         uses: bypass.uses,
@@ -352,7 +346,7 @@ pub(super) async fn list(
     let mut users: Vec<MfaUser> = list
         .records
         .iter()
-        .map(|record| to_mfa_user(record, now, admin.factors.as_ref()))
+        .map(|record| to_mfa_user(record, now, &admin.factors))
         .collect();
     if let (Some(_), [record], [entry]) = (&query.user, &*list.records, &mut *users) {
         entry.known = Some(owner_exists(&admin.accounts, record).await);
@@ -384,10 +378,9 @@ pub(super) async fn reset(
     if let Err(error) = access.check(UserAction::View, user.as_str()).await {
         return change_error_response(&HelpDeskError::from(error).into());
     }
-    if let Some(problem) =
-        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str())
-            .await
-            .filter(|_| !force)
+    if let Some(problem) = check_reset_target(&admin, user.as_str())
+        .await
+        .filter(|_| !force)
     {
         let message = format!(
             "{user}: {problem}. Check the spelling. To issue a bypass code for enrolling a first \
@@ -447,9 +440,7 @@ pub(super) async fn import(
         let message = "only the Unix socket ops.admin_socket accepts secrets";
         return error_response(StatusCode::FORBIDDEN, message);
     }
-    let Ok(factors) = admin.second_factors().cloned() else {
-        return change_error_response(&DocumentChangeError::NotReady);
-    };
+    let factors = admin.factors.clone();
     let has_keys = users.iter().any(|user| !user.keys.is_empty());
     if has_keys || key_host.is_some() {
         let host_check = check_rp_id(&admin.config.load(), &key_host.unwrap_or_default());

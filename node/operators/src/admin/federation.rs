@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -16,7 +17,7 @@ use castor_saml::metadata::{MAX_METADATA_BYTES, MetadataError, entity_id, find_e
 use castor_saml::xml::XmlLimits;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use jiff::Timestamp;
-use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::task::{JoinError, JoinSet};
 
 use super::Admin;
 use super::api::error_response;
@@ -29,7 +30,6 @@ use castor_outbound::{
     CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
     OutboundRequest,
 };
-use castor_saml_idp::SamlIdp;
 use castor_services::saml::MetadataSource;
 use castor_services::{RegisteredService, ServiceRegistry};
 use castor_util::clock;
@@ -44,13 +44,6 @@ const AGGREGATE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
     total: Duration::from_secs(300),
 };
 const ACCEPT: HeaderValue = HeaderValue::from_static("application/samlmetadata+xml, */*;q=0.1");
-
-/// The dependencies of these endpoints.
-#[derive(Clone, Debug)]
-pub(super) struct FederationClient {
-    pub(super) saml: SamlIdp,
-    pub(super) outbound: OutboundClient,
-}
 
 /// A metadata aggregate or an MDQ server.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +77,7 @@ enum FetchEntityError {
 
 /// `GET /admin/v1/saml/metadata`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    let Some(text) = idp_metadata(admin.federation.as_ref(), &admin.config) else {
+    let Some(text) = admin.saml.metadata(&admin.config.load()) else {
         return no_metadata();
     };
     let services = admin.services.snapshot();
@@ -106,9 +99,8 @@ pub(super) async fn copies(
     State(admin): State<Admin>,
     Json(query): Json<FederationCopyQuery>,
 ) -> Response {
-    let id =
-        idp_metadata(admin.federation.as_ref(), &admin.config).and_then(|text| entity_id(&text));
-    let (Some(id), Some(federation)) = (id, admin.federation.clone()) else {
+    let metadata = admin.saml.metadata(&admin.config.load());
+    let Some(id) = metadata.and_then(|text| entity_id(&text)) else {
         return no_metadata();
     };
     let now = clock::timestamp(admin.replication.wall_now());
@@ -116,13 +108,15 @@ pub(super) async fn copies(
     let sources = match query.url {
         Some(url) => vec![FederationSource { url, signers }],
         None => {
-            let servers = spawn_blocking(move || mdq_servers(&admin.services));
+            let services = Arc::clone(&admin.services);
+            let servers = castor_util::blocking::spawn(move || mdq_servers(&services));
             servers.await.unwrap_or_default()
         }
     };
     let mut fetches = JoinSet::new();
     for source in sources {
-        let (outbound, id) = (federation.outbound.clone(), id.clone());
+        let outbound = admin.sso.outbound.clone();
+        let id = id.clone();
         fetches.spawn(async move {
             let copy = source.fetch_entity(&outbound, id, now).await;
             let is_refused = matches!(copy, Err(FetchEntityError::RejectedMetadata(_)));
@@ -155,10 +149,6 @@ fn released_categories(service: &RegisteredService) -> Vec<String> {
         .filter(|_| is_signed)
         .map(str::to_owned)
         .collect()
-}
-
-fn idp_metadata(federation: Option<&FederationClient>, config: &LiveConfig) -> Option<String> {
-    federation?.saml.metadata(&config.load())
 }
 
 /// Returns whether the institution is configured as a current or prospective federation member.
@@ -245,8 +235,9 @@ impl FederationSource {
             }
             _ => {}
         }
-        let parsed =
-            spawn_blocking(move || find_entity(&response.body, signers.as_deref(), now, &id));
+        let parsed = castor_util::blocking::spawn(move || {
+            find_entity(&response.body, signers.as_deref(), now, &id)
+        });
         Ok(parsed.await??)
     }
 }

@@ -90,17 +90,10 @@ pub(crate) async fn find_factor_owner(
     typed_name: &TypedName,
 ) -> Result<UserName, HelpDeskError> {
     let record = admin
-        .second_factors()
-        .and_then(|factors| factors.find(typed_name))
+        .factors
+        .find(typed_name)
         .map_err(DocumentChangeError::from)?;
-    if is_ambiguous_name(
-        admin.authenticators.as_ref(),
-        &admin.replication,
-        typed_name,
-        &record,
-    )
-    .await
-    {
+    if is_ambiguous_name(&admin.sso.authn, &admin.replication, typed_name, &record).await {
         if !record.is_in_use() {
             return Ok(castor_sso::factors::MfaManager::new_record_name(typed_name));
         }
@@ -112,14 +105,14 @@ pub(crate) async fn find_factor_owner(
 /// Returns whether the typed name may belong to another account than the record that it
 /// matches.
 async fn is_ambiguous_name(
-    chain: Option<&AuthenticatorChain>,
+    chain: &AuthenticatorChain,
     handle: &ReplicationHandle,
     typed_name: &TypedName,
     record: &MfaRecord,
 ) -> bool {
-    let Some(chain) = chain.filter(|_| record.user.as_str() != typed_name.as_str()) else {
+    if record.user.as_str() == typed_name.as_str() {
         return false;
-    };
+    }
     match chain.check_by_name(typed_name.as_str()).await {
         AccountCheck::Allowed(account) => match chain
             .find_case_variant_owner(record.user.as_str(), &account.principal.name)
@@ -155,9 +148,7 @@ async fn perform_bypass_issue(
     actor: &Actor,
     user: &UserName,
 ) -> Result<BypassCodeOutcome, DocumentChangeError> {
-    let factors = admin
-        .second_factors()
-        .map_err(|_| DocumentChangeError::NotReady)?;
+    let factors = &admin.factors;
     // Like a reset, this grants access without the factor.
     let needs_approval = admin.config.load().factors.reset_needs_two;
     let outcome = factors
@@ -211,9 +202,7 @@ async fn perform_bypass_revocation(
     actor: &Actor,
     user: &UserName,
 ) -> Result<BypassRevocation, DocumentChangeError> {
-    let factors = admin
-        .second_factors()
-        .map_err(|_| DocumentChangeError::NotReady)?;
+    let factors = &admin.factors;
     let existed = factors.revoke_bypass_code(user, &actor.identity).await?;
     if existed {
         admin.audit_action(actor, AuditAction::DayBypassRevoked, user.to_string());

@@ -6,10 +6,10 @@
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
+use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
 use super::documents::change_error_response;
-use super::{Admin, NO_DOCUMENTS};
 use castor_audit::{Audit, AuditAction};
 use castor_cluster::documents::saml_key::SigningKeyState;
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Documents, Precondition};
@@ -40,8 +40,6 @@ pub(super) trait SigningKey: Sized {
 /// Why the signing keys were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyRotationError {
-    #[error("{NO_DOCUMENTS}")]
-    NoDocuments,
     #[error(transparent)]
     InvalidCredential(#[from] SamlKeyError),
     #[error(transparent)]
@@ -66,7 +64,7 @@ pub(crate) enum KeyRotationError {
 impl IntoResponse for KeyRotationError {
     fn into_response(self) -> Response {
         let code = match &self {
-            Self::NoDocuments | Self::UnknownKey { .. } => StatusCode::NOT_FOUND,
+            Self::UnknownKey { .. } => StatusCode::NOT_FOUND,
             Self::InvalidCredential(_) | Self::InvalidPrivateKey(_) | Self::InvalidId { .. } => {
                 StatusCode::BAD_REQUEST
             }
@@ -87,16 +85,13 @@ pub(super) struct KeyRotation<'a, K> {
 }
 
 impl<'a, K: SigningKey> KeyRotation<'a, K> {
-    pub(super) fn begin(admin: &'a Admin, actor: &'a Actor) -> Result<Self, KeyRotationError> {
-        let documents = admin
-            .cluster_documents()
-            .ok_or(KeyRotationError::NoDocuments)?;
-        Ok(Self {
-            documents,
+    pub(super) fn begin(admin: &'a Admin, actor: &'a Actor) -> Self {
+        Self {
+            documents: &admin.documents,
             audit: &admin.audit,
             actor,
-            keys: load_keys(documents),
-        })
+            keys: load_keys(&admin.documents),
+        }
     }
 
     pub(super) fn keys(&self) -> &[K] {

@@ -11,7 +11,6 @@ use super::access::Actor;
 use super::api::error_response;
 use castor_api::mail::TestMailResponse;
 use castor_audit::AuditAction;
-use castor_sso::factors::MfaManager;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -25,11 +24,7 @@ pub(super) async fn send_test(
     Extension(actor): Extension<Actor>,
     Form(TestMailRequest { address }): Form<TestMailRequest>,
 ) -> Response {
-    let Some(mail) = admin.factors.as_ref().and_then(MfaManager::mail) else {
-        let message = "this node sends no mail";
-        return error_response(StatusCode::SERVICE_UNAVAILABLE, message);
-    };
-    match mail.send_test(&address).await {
+    match admin.factors.mail().send_test(&address).await {
         Ok(server) => {
             admin.audit_action(&actor, AuditAction::MfaMailSent, format!("test: {address}"));
             Json(TestMailResponse {

@@ -59,23 +59,23 @@ use tokio::sync::AcquireError;
 use tokio::task::JoinError;
 
 use accounts::AccountLookup;
-use castor_api::saml::ServiceProviderInfo;
+use castor_api::saml::{SamlReport, ServiceProviderInfo};
 use castor_api::status::NodeStatus;
 use castor_audit::{Audit, AuditAction};
-use castor_authn::{Authenticator, AuthenticatorChain, ReloadableList, Throttle};
+use castor_authn::Throttle;
 use castor_cluster::documents::Documents;
 use castor_cluster::keys::KeyManager;
 use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::snapshot::SessionSnapshots;
+use castor_cluster::tickets::Tickets;
 use castor_config::LiveConfig;
 use castor_ops::capacity::PeakRecorder;
 use castor_ops::health::Health;
-use castor_outbound::OutboundClient;
 use castor_saml_idp::SamlIdp;
 use castor_services::ServiceRegistry;
 use castor_sso::factors::{MfaManager, MfaReadError};
 use castor_sso::sign_in::Sso;
-use castor_sso::slo::SingleLogout;
+use castor_util::clock;
 use refusals::LocalRefusals;
 use scanner::StoreScanner;
 
@@ -93,10 +93,7 @@ pub use activity::ActivityRecorder;
 pub use capacity::run_capacity_updates;
 pub use doctor::Doctor;
 pub use lookup::ticket_handle;
-pub use saml::{SamlPreviewFn, SamlReportFn};
 pub use user_access::UserAccessError;
-
-const NO_DOCUMENTS: &str = "this node stores no definitions, settings or keys";
 
 /// The shared state of the admin API, the actuator and the console.
 #[derive(Clone)]
@@ -106,7 +103,6 @@ pub struct Admin {
     snapshots: SessionSnapshots,
     pub(crate) audit: Audit,
     throttle: Throttle,
-    prefix: String,
     pub(crate) config: LiveConfig,
     pub(crate) services: Arc<ServiceRegistry>,
     pub(crate) scanner: StoreScanner,
@@ -117,19 +113,16 @@ pub struct Admin {
     pub(crate) accounts: AccountLookup,
     demo: Option<Arc<DemoFillConfig>>,
     health: Health,
-    doctor: Option<Doctor>,
-    documents: Option<Documents>,
-    pub(crate) factors: Option<MfaManager>,
-    /// Resolves users with all their attributes, which determine operator roles.
-    authenticators: Option<AuthenticatorChain>,
-    peer_queries: Option<PeerQueries>,
-    peak_recorder: Option<PeakRecorder>,
-    voters: Option<VoterManager>,
-    saml_report: Option<SamlReportFn>,
-    pub(crate) saml_preview: Option<SamlPreviewFn>,
-    federation: Option<federation::FederationClient>,
-    /// Provides the external IdPs.
-    sso: Option<Arc<Sso>>,
+    doctor: Doctor,
+    /// It may be incomplete: see [`Self::complete_documents`].
+    pub(crate) documents: Documents,
+    pub(crate) factors: MfaManager,
+    peer_queries: PeerQueries,
+    peak_recorder: PeakRecorder,
+    voters: VoterManager,
+    saml: SamlIdp,
+    /// Provides the account sources, the external IdPs and the HTTP client.
+    sso: Arc<Sso>,
 }
 
 /// Why an administrative request failed.
@@ -164,27 +157,35 @@ pub enum AdminError {
     LookupsClosed(#[from] AcquireError),
 }
 
-/// The required dependencies of [`Admin`].
+/// The dependencies of [`Admin`].
 #[derive(Debug)]
 pub struct AdminParts {
+    /// The state of the public endpoints, with the configuration, the services and the audit log.
+    pub sso: Arc<Sso>,
     /// The handle of the ticket replica.
     pub replication: ReplicationHandle,
+    /// The ticket registry.
+    pub tickets: Tickets,
     /// The keys of the cluster.
     pub keys: KeyManager,
+    /// The documents of the cluster.
+    pub documents: Documents,
+    /// The voter list.
+    pub voters: VoterManager,
+    /// Sends queries to peers.
+    pub peer_queries: PeerQueries,
     /// Saves the sessions when the whole cluster shuts down.
     pub snapshots: SessionSnapshots,
-    /// The audit log.
-    pub audit: Audit,
-    /// Sends logout requests.
-    pub slo: SingleLogout,
-    /// Counts failed logins.
-    pub throttle: Throttle,
-    /// Path of the CAS endpoints, such as `/cas`.
-    pub prefix: String,
-    /// The current configuration.
-    pub config: LiveConfig,
-    /// The service definitions.
-    pub services: Arc<ServiceRegistry>,
+    /// The health state that proxies and monitoring see.
+    pub health: Health,
+    /// Collects diagnostics for `castor doctor`.
+    pub doctor: Doctor,
+    /// The hourly peaks of this node.
+    pub peak_recorder: PeakRecorder,
+    /// The SAML identity provider.
+    pub saml: SamlIdp,
+    /// Allows synthetic sessions. `None` unless `castor demo` made the node.
+    pub demo: Option<DemoFillConfig>,
 }
 
 /// The settings for creating synthetic sessions. Only nodes of `castor demo` have them.
@@ -205,143 +206,45 @@ impl std::fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Creates an instance. The `with_` methods enable the optional features.
+    /// Creates the state, and registers its handlers for peer queries.
     pub fn new(parts: AdminParts) -> Self {
         let scanner = StoreScanner::new(parts.replication.clone());
         let sessions = SessionManager::new(&parts, scanner.clone());
-        Self {
-            accounts: AccountLookup::new(&parts, sessions.clone()),
-            scanner,
-            sessions,
-            health: Health::new(parts.replication.clone()),
-            activity: ActivityRecorder::new(&parts.replication, &parts.audit),
+        let accounts = AccountLookup::new(&parts, sessions.clone());
+        let sso = parts.sso;
+        let activity = ActivityRecorder::new(&parts.replication, &sso.audit, &parts.peer_queries);
+
+        let admin = Self {
             replication: parts.replication,
             keys: parts.keys,
             snapshots: parts.snapshots,
-            audit: parts.audit,
-            throttle: parts.throttle,
-            prefix: parts.prefix,
-            config: parts.config,
-            services: parts.services,
-            demo: None,
-            doctor: None,
-            documents: None,
-            factors: None,
-            authenticators: None,
-            peer_queries: None,
-            peak_recorder: None,
-            voters: None,
-            saml_report: None,
-            saml_preview: None,
-            federation: None,
-            sso: None,
-        }
-    }
+            audit: sso.audit.clone(),
+            throttle: sso.throttle.clone(),
+            config: sso.config.clone(),
+            services: Arc::clone(&sso.services),
+            scanner,
+            sessions,
+            activity,
+            accounts,
+            demo: parts.demo.map(Arc::new),
+            health: parts.health,
+            doctor: parts.doctor,
+            documents: parts.documents,
+            factors: sso.factors.clone(),
+            peer_queries: parts.peer_queries,
+            peak_recorder: parts.peak_recorder,
+            voters: parts.voters,
+            saml: parts.saml,
+            sso,
+        };
 
-    /// Allows synthetic sessions if `castor demo` made the folder.
-    #[must_use]
-    pub fn with_demo(mut self, demo: Option<DemoFillConfig>) -> Self {
-        self.demo = demo.map(Arc::new);
-        self
-    }
-
-    /// Allows `castor voters recover`.
-    #[must_use]
-    pub fn with_voters(mut self, voters: Option<VoterManager>) -> Self {
-        self.voters = voters;
-        self
-    }
-
-    /// Uses the same health state that proxies and monitoring see.
-    #[must_use]
-    pub fn with_health(mut self, health: Health) -> Self {
-        self.health = health;
-        self
-    }
-
-    /// Enables `castor doctor`.
-    #[must_use]
-    pub fn with_doctor(mut self, doctor: Doctor) -> Self {
-        self.doctor = Some(doctor);
-        self
-    }
-
-    /// Enables changes to documents.
-    #[must_use]
-    pub fn with_documents(mut self, documents: Option<Documents>) -> Self {
-        self.documents = documents;
-        self
-    }
-
-    /// Enables the administration of second factors.
-    #[must_use]
-    pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
-        self.factors = factors;
-        self
-    }
-
-    /// Enables the detection of unknown user names.
-    #[must_use]
-    pub fn with_account_sources(mut self, sources: &ReloadableList<dyn Authenticator>) -> Self {
-        self.accounts.sources = sources.clone();
-        self
-    }
-
-    /// Enables role lookups, which keep the help desk from acting on privileged users.
-    #[must_use]
-    pub fn with_authenticators(mut self, chain: &AuthenticatorChain) -> Self {
-        self.authenticators = Some(chain.clone());
-        self
-    }
-
-    /// Enables the list of SAML SPs and the preview of their attributes.
-    #[must_use]
-    pub fn with_saml(mut self, report: SamlReportFn, preview: SamlPreviewFn) -> Self {
-        self.saml_report = Some(report);
-        self.saml_preview = Some(preview);
-        self
-    }
-
-    /// Enables the endpoints for the IdP metadata and its copies in federations.
-    #[must_use]
-    pub fn with_federation(mut self, saml: SamlIdp, outbound: OutboundClient) -> Self {
-        self.federation = Some(federation::FederationClient { saml, outbound });
-        self
-    }
-
-    /// Enables queries to peers, and registers the handlers for incoming queries.
-    #[must_use]
-    pub fn with_peer_queries(mut self, queries: Option<PeerQueries>) -> Self {
-        if let Some(queries) = &queries {
-            self.activity.connect(queries);
-            LocalRefusals::new(&self).serve_queries(queries);
-            services::serve_last_use(&self.services, queries);
-            events::serve_event_queries(&self, queries);
-        }
-        self.peer_queries = queries;
-        self
-    }
-
-    /// Enables `castor capacity`, and serves this node's peaks to its peers. Call it after
-    /// [`Self::with_peer_queries`].
-    #[must_use]
-    pub fn with_recorder(mut self, recorder: Option<PeakRecorder>) -> Self {
-        if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
-            capacity::serve_peak_queries(queries, recorder);
-        }
-        self.peak_recorder = recorder;
-        self
-    }
-
-    /// Enables the endpoints and peer queries for external IdPs. Call it after
-    /// [`Self::with_peer_queries`].
-    #[must_use]
-    pub fn with_upstreams(mut self, sso: &Arc<Sso>) -> Self {
-        if let Some(queries) = &self.peer_queries {
-            upstreams::serve_upstream_queries(queries, sso);
-        }
-        self.sso = Some(Arc::clone(sso));
-        self
+        let queries = &admin.peer_queries;
+        LocalRefusals::new(&admin).serve_queries(queries);
+        services::serve_last_use(&admin.services, queries);
+        events::serve_event_queries(&admin, queries);
+        capacity::serve_peak_queries(queries, admin.peak_recorder.clone());
+        upstreams::serve_upstream_queries(queries, &admin.sso);
+        admin
     }
 
     /// Records an action in the audit log.
@@ -351,9 +254,8 @@ impl Admin {
 
     /// Returns the cluster's documents, or the response of a node that lacks them. An export or a
     /// backup of such a node would pass for that of an empty cluster.
-    fn documents(&self) -> Result<&Documents, Box<Response>> {
-        let documents = self.document_store()?;
-        if !documents.is_complete() {
+    fn complete_documents(&self) -> Result<&Documents, Box<Response>> {
+        if !self.documents.is_complete() {
             let message = "this node does not have the cluster's stored settings, definitions and keys: use another node, or see \
                  castor status";
             return Err(Box::new(error_response(
@@ -361,22 +263,7 @@ impl Admin {
                 message,
             )));
         }
-        Ok(documents)
-    }
-
-    /// Returns the document store, which may be incomplete, or the response of a node that has none.
-    fn document_store(&self) -> Result<&Documents, Box<Response>> {
-        let missing = || error_response(StatusCode::NOT_FOUND, NO_DOCUMENTS);
-        self.documents.as_ref().ok_or_else(|| Box::new(missing()))
-    }
-
-    /// Returns the document store, if this node has one.
-    pub(crate) fn cluster_documents(&self) -> Option<&Documents> {
-        self.documents.as_ref()
-    }
-
-    fn second_factors(&self) -> Result<&MfaManager, MfaReadError> {
-        self.factors.as_ref().ok_or(MfaReadError::NotReady)
+        Ok(&self.documents)
     }
 
     /// Returns the current voters, or the configured ones if there is no list yet.
@@ -390,8 +277,12 @@ impl Admin {
 
     /// Returns the SAML SPs that this node knows.
     pub(crate) fn service_providers(&self) -> Vec<ServiceProviderInfo> {
-        let report = self.saml_report.as_ref().map(|report| report());
-        report.unwrap_or_default().applications
+        self.saml_report().applications
+    }
+
+    fn saml_report(&self) -> SamlReport {
+        let now = clock::timestamp(self.replication.wall_now());
+        self.saml.report(&self.config.load(), now)
     }
 
     /// Returns the status of this node and its peers.
@@ -464,7 +355,7 @@ impl Admin {
             .route("/admin/v1/sessions/end", post(api::sessions::end))
             .route("/admin/v1/sessions/{handle}", get(api::sessions::show))
             .route(
-                &format!("{}/actuator/throttles", self.prefix),
+                &format!("{}/actuator/throttles", self.sso.prefix()),
                 get(api::throttles::list_for_actuator).merge(delete(api::throttles::clear_all)),
             )
             .with_state(self.clone())
@@ -536,6 +427,3 @@ fn saml_routes() -> Router<Admin> {
             post(name_ids::post).layer(DefaultBodyLimit::max(name_ids::MAX_BODY_BYTES)),
         )
 }
-
-#[cfg(test)]
-mod tests;

@@ -36,7 +36,7 @@ pub(super) async fn post(
     Extension(actor): Extension<Actor>,
     Json(request): Json<NameIdImportRequest>,
 ) -> Response {
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents.clone(),
         Err(response) => return *response,
     };

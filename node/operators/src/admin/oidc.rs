@@ -76,7 +76,7 @@ impl SigningKey for OidcSigningKey {
 
 /// `GET /admin/v1/oidc`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
@@ -94,7 +94,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
 
 /// `GET /admin/v1/oidc/provider`
 pub(super) async fn show_provider(State(admin): State<Admin>) -> Response {
-    Json(oidc_provider(admin.cluster_documents(), &admin.config)).into_response()
+    Json(oidc_provider(&admin.documents, &admin.config)).into_response()
 }
 
 #[derive(Deserialize)]
@@ -137,7 +137,7 @@ pub(super) async fn add(
     Extension(actor): Extension<Actor>,
     Json(request): Json<NewOidcKey>,
 ) -> Result<Response, KeyRotationError> {
-    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor);
     let key = PrivateKey::from_pem(&request.private_key)?;
     let kid = request
         .kid
@@ -158,7 +158,7 @@ pub(super) async fn activate(
     Extension(actor): Extension<Actor>,
     BodySelection(Json(request)): BodySelection<Json<OidcKeyRequest>>,
 ) -> Result<Response, KeyRotationError> {
-    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor);
     rotation.activate(&request.kid).await?;
     Ok(show(State(admin)).await)
 }
@@ -169,14 +169,14 @@ pub(super) async fn retire(
     Extension(actor): Extension<Actor>,
     BodySelection(Json(request)): BodySelection<Json<OidcKeyRequest>>,
 ) -> Result<Response, KeyRotationError> {
-    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor);
     rotation.retire(&request.kid).await?;
     Ok(show(State(admin)).await)
 }
 
 /// Returns the endpoints of the provider, and whether it has an active key.
-pub(crate) fn oidc_provider(documents: Option<&Documents>, config: &LiveConfig) -> OidcProvider {
-    let keys = documents.map(load_keys).unwrap_or_default();
+pub(crate) fn oidc_provider(documents: &Documents, config: &LiveConfig) -> OidcProvider {
+    let keys = load_keys(documents);
     OidcProvider {
         addresses: oidc_endpoints(&config.load()),
         signs: keys
@@ -190,7 +190,7 @@ pub(crate) async fn create_first_oidc_key(
     admin: &Admin,
     actor: &Actor,
 ) -> Result<(), KeyRotationError> {
-    let rotation = KeyRotation::<OidcSigningKey>::begin(admin, actor)?;
+    let rotation = KeyRotation::<OidcSigningKey>::begin(admin, actor);
     if !rotation.keys().is_empty() {
         return Ok(());
     }
@@ -199,7 +199,7 @@ pub(crate) async fn create_first_oidc_key(
         let (kid, pem) = (jwk::thumbprint(key.public_key()), key.to_pem().ok()?);
         Some(OidcSigningKey::new(kid, key.kind(), pem.to_string()))
     };
-    let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
+    let generated = castor_util::blocking::spawn(generate).await.ok().flatten();
     let key = generated.ok_or(KeyRotationError::Generation)?;
     rotation.add(key).await?;
     Ok(())

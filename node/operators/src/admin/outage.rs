@@ -15,7 +15,7 @@ use super::api::{error_response, replication_error};
 use castor_api::journal::DiscardResponse;
 use castor_api::lifecycle::{self, MAX_QUORUM_OVERRIDE, QuorumOverrideStatus};
 use castor_audit::AuditAction;
-use castor_cluster::documents::{AcceptedLoss, Documents};
+use castor_cluster::documents::AcceptedLoss;
 use castor_ops::replica;
 use castor_web::routing::{get, post};
 
@@ -65,7 +65,7 @@ async fn start_alone(
     let acceptance = tokio::spawn(accept_loss(admin.clone(), actor, loss));
     let started = async {
         let _ = acceptance.await;
-        let has_documents = admin.cluster_documents().is_none_or(Documents::is_complete);
+        let has_documents = admin.documents.is_complete();
         if was_bootstrapping || (has_documents && !admin.health.has_served()) {
             admin.replication.ready_within(READY_TIMEOUT).await;
         }
@@ -77,9 +77,7 @@ async fn start_alone(
 }
 
 async fn accept_loss(admin: Admin, actor: Actor, loss: AcceptedLoss) {
-    if let Some(documents) = admin.cluster_documents()
-        && let Some(gap) = documents.accept_loss(loss).await
-    {
+    if let Some(gap) = admin.documents.accept_loss(loss).await {
         let resource = format!("{}: {gap}", admin.replication.node());
         admin.audit_action(&actor, AuditAction::DocumentLossAccepted, resource);
     }
@@ -116,12 +114,9 @@ async fn recover_voters(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let Some(voters) = admin.voters.clone() else {
-        return error_response(StatusCode::NOT_FOUND, "this node stores no voter list");
-    };
     // In its own task, so that the audit event is written even if the client disconnects.
     let recovery = tokio::spawn(async move {
-        match voters.recover().await {
+        match admin.voters.recover().await {
             Ok(list) => {
                 admin.audit_action(
                     &actor,
@@ -139,13 +134,10 @@ async fn recover_voters(
 }
 
 async fn show_without_quorum(State(admin): State<Admin>) -> Response {
-    let Some(factors) = &admin.factors else {
-        return error_response(StatusCode::NOT_FOUND, "this node keeps no second factors");
-    };
     Json(QuorumOverrideStatus {
         node: admin.replication.node().to_string(),
         setting: admin.config.load().factors.accept_without_quorum,
-        seconds_left: factors.quorum_override().time_left().as_secs(),
+        seconds_left: admin.factors.quorum_override().time_left().as_secs(),
     })
     .into_response()
 }
@@ -165,10 +157,9 @@ async fn allow_without_quorum(
         let message = "the longest time is 24h; for more, set factors.accept_without_quorum";
         return error_response(StatusCode::BAD_REQUEST, message);
     }
-    if let Some(factors) = &admin.factors {
-        factors.quorum_override().allow_for(duration);
-        let resource = format!("{} for {seconds} s", admin.replication.node());
-        admin.audit_action(&actor, AuditAction::WithoutQuorumAllowed, resource);
-    }
+
+    admin.factors.quorum_override().allow_for(duration);
+    let resource = format!("{} for {seconds} s", admin.replication.node());
+    admin.audit_action(&actor, AuditAction::WithoutQuorumAllowed, resource);
     show_without_quorum(State(admin)).await
 }

@@ -20,7 +20,6 @@ use castor_audit::AuditAction;
 use castor_authn::{AuthnRejection, HandlerOutcome};
 use castor_cluster::documents::DocumentChangeError;
 use castor_config::LiveConfig;
-use castor_sso::consents::ConsentStore;
 use castor_sso::factors::{MfaManager, MfaRecord, MoveFactorsError, account_source};
 use castor_user::{TypedName, UserKey, UserName};
 use castor_web::routing::{get, post};
@@ -270,12 +269,9 @@ async fn select_records(
     users: &[String],
     predicate: fn(&OwnerStatus) -> bool,
 ) -> Result<Vec<(MfaRecord, Option<String>)>, Box<Response>> {
-    let factors = admin
-        .second_factors()
-        .map_err(|_| Box::new(change_error_response(&DocumentChangeError::NotReady)))?;
     let mut selected = Vec::new();
     for user in users {
-        let record = factors.find(&TypedName::new(user));
+        let record = admin.factors.find(&TypedName::new(user));
         let record = record.map_err(|error| Box::new(change_error_response(&error.into())))?;
         let status = check_ownership(&admin.accounts, &record).await;
         let (status, id) = status.map_err(|error| Box::new(lookup_error_response(&error)))?;
@@ -296,9 +292,7 @@ pub(super) async fn list(
     Extension(actor): Extension<Actor>,
     Query(cursor): Query<PageCursor>,
 ) -> Response {
-    let Ok(factors) = admin.second_factors().cloned() else {
-        return change_error_response(&DocumentChangeError::NotReady);
-    };
+    let factors = admin.factors.clone();
     if cursor.after.is_empty() {
         admin.audit_action(
             &actor,
@@ -359,15 +353,10 @@ pub(super) async fn clean(
     };
     let mut removed = Vec::new();
     for (record, _) in orphans {
-        let Ok(factors) = admin.second_factors() else {
-            return change_error_response(&DocumentChangeError::NotReady);
-        };
-        if let Err(error) = factors.delete_user(&record, &actor.identity).await {
+        if let Err(error) = admin.factors.delete_user(&record, &actor.identity).await {
             return change_error_response(&error);
         }
-        if let Some(consents) = admin.documents.clone().map(ConsentStore::new)
-            && let Err(error) = consents.delete_all(&record.user).await
-        {
+        if let Err(error) = admin.sso.consents.delete_all(&record.user).await {
             return change_error_response(&error);
         }
         let resource = format!("everything of {}, whom no source knows", record.user);
@@ -391,10 +380,14 @@ pub(super) async fn rebind(
     };
     let mut rebound = Vec::new();
     for (record, id) in records {
-        let (Ok(factors), Some(id)) = (admin.second_factors(), id) else {
+        let Some(id) = id else {
             continue;
         };
-        if let Err(error) = factors.rebind_owner(&record, &id, &actor.identity).await {
+        if let Err(error) = admin
+            .factors
+            .rebind_owner(&record, &id, &actor.identity)
+            .await
+        {
             return change_error_response(&error);
         }
         let resource = format!("{}: the same person with another id", record.user);
@@ -414,9 +407,7 @@ pub(super) async fn move_factors(
     if from.is_empty() || to.is_empty() || from.key() == to.key() {
         return error_response(StatusCode::BAD_REQUEST, "give the old name and the new one");
     }
-    let Ok(factors) = admin.second_factors().cloned() else {
-        return change_error_response(&DocumentChangeError::NotReady);
-    };
+    let factors = admin.factors.clone();
     let id = match find_account_id(&admin.accounts, to.as_str()).await {
         Ok(id) => id,
         Err(response) => return *response,

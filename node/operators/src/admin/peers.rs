@@ -16,20 +16,20 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns the responses of the peers, and the names of those that did not respond.
 pub(super) async fn query_peers<A: DeserializeOwned + Send + 'static>(
     handle: &ReplicationHandle,
-    peer_queries: Option<&PeerQueries>,
+    peer_queries: &PeerQueries,
     topic: &'static str,
     query: &(impl Serialize + Clone + Send + Sync + 'static),
 ) -> Result<(Vec<A>, Vec<NodeName>), AdminError> {
     let status = handle.status().await.map_err(AdminError::Replication)?;
     let mut unresponsive: Vec<NodeName> = status.peers.into_iter().map(|peer| peer.node).collect();
     let mut responses = Vec::new();
-    if let Some(queries) = peer_queries {
-        let results = queries.query_all::<A>(topic, query, QUERY_TIMEOUT).await;
-        for (node, response) in results {
-            if let Ok(response) = response {
-                responses.push(response);
-                unresponsive.retain(|other| *other != node);
-            }
+    let results = peer_queries
+        .query_all::<A>(topic, query, QUERY_TIMEOUT)
+        .await;
+    for (node, response) in results {
+        if let Ok(response) = response {
+            responses.push(response);
+            unresponsive.retain(|other| *other != node);
         }
     }
     unresponsive.sort();

@@ -150,13 +150,9 @@ async fn cluster_refusals(
         .optional_audit_name(query.user.as_ref())
         .await;
     admin.audit_action(actor, AuditAction::AuditListed, describe_query(query, user));
-    let (responses, unresponsive) = query_peers::<RefusalList>(
-        &admin.replication,
-        admin.peer_queries.as_ref(),
-        QUERY_TOPIC,
-        query,
-    )
-    .await?;
+    let (responses, unresponsive) =
+        query_peers::<RefusalList>(&admin.replication, &admin.peer_queries, QUERY_TOPIC, query)
+            .await?;
     let mut merged = LocalRefusals::new(admin).page(query).await?;
     for other in responses {
         merged.more |= other.more;

@@ -1,7 +1,5 @@
 //! The endpoints for the keys of the SAML IdP, and for the SPs that this node knows.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
@@ -19,22 +17,11 @@ use castor_api::selector::Selector;
 use castor_audit::AuditAction;
 use castor_cluster::documents::SAML_KEY;
 use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
-use castor_metadata::SpLookupError;
+use castor_services::ServiceRegistry;
 use castor_services::registry::RegistrySnapshot;
-use castor_services::{RegisteredService, ServiceRegistry};
 use castor_user::User;
 use castor_user::attributes::Attributes;
-
-/// Returns the SAML SPs that this node knows.
-pub type SamlReportFn = Arc<dyn Fn() -> SamlReport + Send + Sync>;
-
-/// Returns what an SP with this definition would receive about a user, or `None` if it would get no
-/// response. May block.
-pub type SamlPreviewFn = Arc<
-    dyn Fn(&Arc<RegisteredService>, &str, &User) -> Result<Option<SamlPreview>, SpLookupError>
-        + Send
-        + Sync,
->;
+use castor_util::clock;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,7 +83,7 @@ impl SigningKey for SamlSigningKey {
 
 /// `GET /admin/v1/saml`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    let documents = match admin.documents() {
+    let documents = match admin.complete_documents() {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
@@ -108,10 +95,9 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
         fingerprint: key.certificate.fingerprint(),
     };
     let keys = load_keys(documents).into_iter().map(to_info).collect();
-    let report = admin.saml_report.as_ref().map(|report| report());
     let mut body = SamlReport {
         keys,
-        ..report.unwrap_or_default()
+        ..admin.saml_report()
     };
     for provider in &mut body.applications {
         let definitions = provider.definitions.iter().flatten();
@@ -128,7 +114,7 @@ pub(super) async fn add(
     Extension(actor): Extension<Actor>,
     Json(request): Json<NewSamlKey>,
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
-    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor);
     let stored = StoredSamlKey {
         state: SigningKeyState::Published,
         certificate: request.certificate,
@@ -151,7 +137,7 @@ pub(super) async fn activate(
     Extension(actor): Extension<Actor>,
     BodySelection(Json(request)): BodySelection<Json<SamlKeyRequest>>,
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
-    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor);
     let keys = rotation.activate(&request.id).await?;
     Ok(Json(SamlKeysChanged { keys }))
 }
@@ -162,7 +148,7 @@ pub(super) async fn retire(
     Extension(actor): Extension<Actor>,
     BodySelection(Json(request)): BodySelection<Json<SamlKeyRequest>>,
 ) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
-    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor);
     let key = rotation.find_inactive(&request.id)?;
     if let Some(service) = find_dependent_service(&admin.services, key, rotation.keys()) {
         return Err(KeyRotationError::RequiredByService { service });
@@ -188,9 +174,9 @@ pub(super) async fn preview(
         format!("{id} for {application}"),
     );
     let user = User::decode(Principal { id, attributes });
-    let job = tokio::task::spawn_blocking(move || {
+    let job = castor_util::blocking::spawn(move || {
         let snapshot = admin.services.snapshot();
-        preview_saml_response(admin.saml_preview.as_ref(), &snapshot, &application, &user)
+        preview_saml_response(&admin, &snapshot, &application, &user)
     });
     // There is no result if the SP is not registered.
     let result = job.await.ok().flatten();
@@ -201,16 +187,20 @@ pub(super) async fn preview(
 /// contains the SP. Returns `None` if there is no such definition, or the IdP is not
 /// configured. May block.
 pub(crate) fn preview_saml_response(
-    saml_preview: Option<&SamlPreviewFn>,
+    admin: &Admin,
     snapshot: &RegistrySnapshot,
     entity_id: &str,
     user: &User,
 ) -> Option<SamlPreview> {
-    let run_preview = saml_preview?;
+    let now = clock::timestamp(admin.replication.wall_now());
+    let config = admin.config.load_full();
+    let runtime = tokio::runtime::Handle::current();
+
     let mut skipped = Vec::new();
     loop {
         let service = snapshot.service_provider(entity_id, &skipped).ok()?;
-        match run_preview(service, entity_id, user) {
+        runtime.block_on(admin.saml.prepare_dry_run(&admin.services, entity_id, now));
+        match admin.saml.dry_run(&config, now, service, entity_id, user) {
             Ok(result) => {
                 return Some(SamlPreview {
                     skipped_definitions: skipped,

@@ -63,7 +63,7 @@ impl StoreScanner {
         work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
     ) -> Result<T, AdminError> {
         let handle = self.handle.clone();
-        let job = tokio::task::spawn_blocking(move || {
+        let job = castor_util::blocking::spawn(move || {
             let _permit = permit;
             work(&handle)
         });

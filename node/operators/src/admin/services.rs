@@ -51,14 +51,10 @@ pub(super) fn serve_last_use(services: &Arc<ServiceRegistry>, queries: &PeerQuer
 
 /// Merges the last uses that the peers know into this node's. Returns whether all peers responded.
 pub(crate) async fn merge_last_use(admin: &Admin) -> bool {
-    let responses = match &admin.peer_queries {
-        Some(queries) => {
-            queries
-                .query_all::<LastUses>(QUERY_TOPIC, &(), QUERY_TIMEOUT)
-                .await
-        }
-        None => BTreeMap::new(),
-    };
+    let responses = admin
+        .peer_queries
+        .query_all::<LastUses>(QUERY_TOPIC, &(), QUERY_TIMEOUT)
+        .await;
     for (id, time) in responses.values().flatten().flatten() {
         if let Some(service) = admin.services.by_id(*id) {
             service.last_use.record(*time);

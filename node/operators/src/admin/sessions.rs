@@ -24,7 +24,6 @@ use super::{AdminParts, lookup};
 
 use castor_audit::{Audit, AuditAction};
 use castor_cluster::tickets::{OfflineAccess, TicketError, Tickets};
-use castor_config::LiveConfig;
 use castor_ops::health::Health;
 use castor_sso::gate::LoginRevocation;
 use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason, SingleLogout};
@@ -263,7 +262,7 @@ pub enum SessionSelection {
 pub struct SessionManager {
     handle: ReplicationHandle,
     health: Health,
-    config: LiveConfig,
+    tickets: Tickets,
     audit: Audit,
     slo: SingleLogout,
     scanner: StoreScanner,
@@ -274,10 +273,10 @@ impl SessionManager {
     pub(super) fn new(parts: &AdminParts, scanner: StoreScanner) -> Self {
         Self {
             handle: parts.replication.clone(),
-            health: Health::new(parts.replication.clone()),
-            config: parts.config.clone(),
-            audit: parts.audit.clone(),
-            slo: parts.slo.clone(),
+            health: parts.health.clone(),
+            tickets: parts.tickets.clone(),
+            audit: parts.sso.audit.clone(),
+            slo: parts.sso.slo.clone(),
             scanner,
             termination_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_TERMINATIONS)),
         }
@@ -339,11 +338,10 @@ impl SessionManager {
     }
 
     async fn revoke_logins(&self, filter: &SessionFilter) -> Result<(), TicketError> {
-        let tickets = Tickets::new(self.handle.clone(), self.config.clone());
         for batch in filter.revocations().chunks(TERMINATION_CONCURRENCY) {
             let mut writes = JoinSet::new();
             for &revocation in batch {
-                let tickets = tickets.clone();
+                let tickets = self.tickets.clone();
                 writes.spawn(async move { revocation.publish(&tickets).await });
             }
             for result in writes.join_all().await {
@@ -507,5 +505,76 @@ impl TerminationResult {
             1 => format!("{error}; 1 session was ended before"),
             ended => format!("{error}; {ended} sessions were ended before"),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use castor_audit::AuditOrigin;
+    use castor_config::{Config, LiveConfig};
+    use castor_ops::testing::{self, TestReplica};
+    use castor_outbound::{OutboundClient, OutboundMetrics, OutboundTrust};
+    use castor_replication::driver::Readiness;
+    use castor_sso::slo::{SloDependencies, SloMetrics};
+    use castor_util::clock::Clock;
+
+    fn build_manager(node: &TestReplica) -> SessionManager {
+        let registry = node.metrics.registry();
+        let live = LiveConfig::new(Config::defaults().unwrap());
+        let origin = AuditOrigin {
+            node: "cas1".to_owned(),
+            server: None,
+        };
+        let audit =
+            castor_audit::start(&live.load().audit, origin, Clock::system(), registry).unwrap();
+        let tickets = Tickets::new(node.handle.clone(), live.clone(), registry).unwrap();
+        let slo = SingleLogout::new(SloDependencies {
+            config: live.clone(),
+            tickets: tickets.clone(),
+            services: Arc::default(),
+            outbound: OutboundClient::new(
+                live.clone(),
+                OutboundTrust::load(None).unwrap(),
+                OutboundMetrics::register(registry).unwrap(),
+            ),
+            audit: audit.clone(),
+            metrics: SloMetrics::register(registry).unwrap(),
+            builders: Vec::new(),
+        });
+        let (_, missing_documents) = tokio::sync::watch::channel(None);
+
+        SessionManager {
+            handle: node.handle.clone(),
+            health: Health::new(node.handle.clone(), live, &node.metrics, missing_documents),
+            tickets,
+            audit,
+            slo,
+            scanner: StoreScanner::new(node.handle.clone()),
+            termination_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_TERMINATIONS)),
+        }
+    }
+
+    #[tokio::test]
+    async fn scan_limit_does_not_block_lookup_by_user() {
+        let node = testing::start_replica(0);
+        node.wait_for(Readiness::Ready).await;
+        let manager = build_manager(&node);
+        let everybody = SessionFilter::default();
+        let jane = SessionFilter {
+            user: Some("jane".to_owned()),
+            ..SessionFilter::default()
+        };
+        let find = async |filter| manager.find(filter, SessionSelection::LastUsed).await;
+
+        let _first_scan = manager.scanner.scan_permits.try_acquire().unwrap();
+        assert!(find(&everybody).await.is_ok());
+
+        let _second_scan = manager.scanner.scan_permits.try_acquire().unwrap();
+        assert!(matches!(
+            find(&everybody).await,
+            Err(AdminError::TooManyScans)
+        ));
+        assert!(find(&jane).await.is_ok());
     }
 }

@@ -66,7 +66,7 @@ pub(crate) async fn list_hardware_tokens(
     actor: &Actor,
 ) -> Result<Vec<TokenInventoryEntry>, AdminError> {
     admin.audit_action(actor, AuditAction::SecondFactorsListed, "tokens".to_owned());
-    let factors = admin.second_factors()?.clone();
+    let factors = admin.factors.clone();
     Ok(admin
         .scanner
         .run_scan(move |_| factors.list_tokens())
@@ -95,9 +95,7 @@ async fn perform_token_change(
     serial: &str,
     operation: TokenOperation,
 ) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
-    let factors = admin
-        .second_factors()
-        .map_err(|_| DocumentChangeError::NotReady)?;
+    let factors = &admin.factors;
     let author = actor.identity.as_str();
     let (result, action, notification) = match operation {
         TokenOperation::Assign(user) => (
@@ -184,9 +182,7 @@ pub(super) async fn import(
         let message = "only the Unix socket ops.admin_socket accepts secrets";
         return error_response(StatusCode::FORBIDDEN, message);
     }
-    let Ok(factors) = admin.second_factors().cloned() else {
-        return change_error_response(&DocumentChangeError::NotReady);
-    };
+    let factors = admin.factors.clone();
     let requested = tokens.len();
     let options = TokenImportOptions {
         dry_run,
@@ -257,7 +253,7 @@ pub(super) async fn assign(
             "specify the user who gets the token",
         );
     }
-    let problem = check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await;
+    let problem = check_reset_target(&admin, user.as_str()).await;
     // It is normal that the recipient of a token has no factor yet.
     let problem = problem.filter(|problem| !force && *problem != MfaUserError::NoFactor);
     if let Some(problem) = problem {
@@ -281,9 +277,7 @@ pub(super) async fn unassign(
         Ok(Ok(user)) => user,
         failure => return change_response(&serial, failure),
     };
-    let record = admin
-        .second_factors()
-        .and_then(|factors| factors.load_record(&user));
+    let record = admin.factors.load_record(&user);
     let needs_bypass_code =
         record.is_ok_and(|stored| stored.is_enrollment_code_expired(admin.replication.wall_now()));
     Json(HardwareTokenChanged {

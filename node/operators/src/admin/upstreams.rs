@@ -52,22 +52,20 @@ pub(super) fn routes() -> Router<Admin> {
 
 /// Collects the data on external IdPs for `castor doctor`.
 pub(super) async fn upstream_diagnostics(admin: &Admin) -> UpstreamDiagnostics {
-    let Some(sso) = &admin.sso else {
-        return UpstreamDiagnostics::default();
-    };
+    let sso = &admin.sso;
     let mut diagnostics = UpstreamDiagnostics::default();
     diagnostics
         .nodes
         .insert(admin.replication.node().to_string(), local_upstreams(sso));
-    if let Some(queries) = &admin.peer_queries {
-        let responses = queries
-            .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
-            .await
-            .into_iter();
-        let responses =
-            responses.filter_map(|(node, response)| Some((node.to_string(), response.ok()?)));
-        diagnostics.nodes.extend(responses);
-    }
+    let responses = admin
+        .peer_queries
+        .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
+        .await
+        .into_iter();
+    let responses =
+        responses.filter_map(|(node, response)| Some((node.to_string(), response.ok()?)));
+    diagnostics.nodes.extend(responses);
+
     let snapshot = admin.services.snapshot();
     diagnostics.definitions = snapshot
         .iter()
@@ -89,15 +87,11 @@ pub(super) async fn upstream_diagnostics(admin: &Admin) -> UpstreamDiagnostics {
 }
 
 /// Takes the result of a test login from whichever node has it. Each result is returned once.
-async fn take_trial(
-    sso: Option<&Sso>,
-    peer_queries: Option<&PeerQueries>,
-    id: String,
-) -> Option<UpstreamTrial> {
-    if let Some(trial) = sso?.upstreams.take_trial(&id) {
+async fn take_trial(admin: &Admin, id: String) -> Option<UpstreamTrial> {
+    if let Some(trial) = admin.sso.upstreams.take_trial(&id) {
         return Some(trial);
     }
-    let queries = peer_queries?;
+    let queries = &admin.peer_queries;
     let responses = queries.query_all::<Option<UpstreamTrial>>(TRIAL_TOPIC, &id, QUERY_TIMEOUT);
     let mut responses = responses.await.into_values();
     responses.find_map(|response| response.ok().flatten())
@@ -105,18 +99,11 @@ async fn take_trial(
 
 /// `GET /admin/v1/upstreams`
 async fn list(State(admin): State<Admin>) -> Response {
-    let mut older = Vec::new();
-    if let Some(queries) = &admin.peer_queries {
-        older = queries.peers_lacking(TRIAL_TOPIC).await;
-    }
+    let older = admin.peer_queries.peers_lacking(TRIAL_TOPIC).await;
     let config = admin.config.load();
     let public_url = config.http.public_url.as_ref();
     Json(UpstreamList {
-        providers: admin
-            .sso
-            .as_deref()
-            .map(upstream_states)
-            .unwrap_or_default(),
+        providers: upstream_states(&admin.sso),
         public_url: public_url.map(|url| url.0.clone()).unwrap_or_default(),
         older_nodes: older.iter().map(ToString::to_string).collect(),
     })
@@ -129,7 +116,7 @@ async fn trial_result(
     Extension(actor): Extension<Actor>,
     Json(TrialResultRequest { id }): Json<TrialResultRequest>,
 ) -> Response {
-    let trial = take_trial(admin.sso.as_deref(), admin.peer_queries.as_ref(), id).await;
+    let trial = take_trial(&admin, id).await;
     if let Some(trial) = &trial {
         let user = trial.user.as_deref().unwrap_or("somebody");
         let resource = format!("{user}: in a trial of another provider");

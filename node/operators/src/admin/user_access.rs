@@ -188,9 +188,7 @@ async fn resolve_login_name(admin: &Admin, typed: &str) -> String {
     let typed = admin.config.load().authn.parse_typed_name(typed);
     let typed = typed.as_str();
     for name in [typed, UserKey::new(typed).as_str()] {
-        if let Some(chain) = &admin.authenticators
-            && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
-        {
+        if let AccountCheck::Allowed(account) = admin.sso.authn.check_by_name(name).await {
             return account.principal.name.into();
         }
     }
@@ -212,7 +210,7 @@ async fn look_up_status(admin: &Admin, user: &str) -> UserStatus {
 /// be determined.
 async fn is_privileged(admin: &Admin, user: &str) -> Option<bool> {
     let config = admin.config.load_full();
-    let factors = admin.second_factors().ok()?;
+    let factors = &admin.factors;
     let owner = factors.find(&TypedName::new(user)).ok()?.user;
 
     let keys = [UserKey::new(user), owner.key()];
@@ -270,12 +268,7 @@ async fn has_privileged_attributes(
         return Some(true);
     }
 
-    let is_privileged = match admin
-        .authenticators
-        .as_ref()?
-        .check_by_name(user.as_str())
-        .await
-    {
+    let is_privileged = match admin.sso.authn.check_by_name(user.as_str()).await {
         AccountCheck::Allowed(account) => {
             OperatorRoles::for_user(&to_principal(*account), config).exceeds_help_desk()
         }

@@ -159,8 +159,7 @@ pub(super) async fn row(
         })
     });
     let operator = request.session.tgt.principal.name.as_str();
-    let store = request.site.sso.factors.as_ref();
-    let day_pass = store.and_then(|store| store.active_bypass_code(record));
+    let day_pass = request.site.sso.factors.active_bypass_code(record);
     let day_pass =
         day_pass.map(|bypass| context! { until => bypass.until.as_millis(), uses => bypass.uses });
     let pending_reset = record.active_reset_request(now);
@@ -243,7 +242,7 @@ async fn reset(request: SignedInRequest) -> Response {
     let expected_version = request.form.single("seen").ok().flatten();
     let admin = &request.site.admin;
     if matches!(
-        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await,
+        check_reset_target(admin, user.as_str()).await,
         Some(MfaUserError::NoSuchUser)
     ) {
         return request.flash_error(&return_path, "factors_nobody", &[]);
@@ -310,7 +309,7 @@ async fn assign_token(request: SignedInRequest) -> Response {
     };
     let admin = &request.site.admin;
     if matches!(
-        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await,
+        check_reset_target(admin, user.as_str()).await,
         Some(MfaUserError::NoSuchUser)
     ) {
         return request.flash_error(&return_path, "factors_nobody", &[]);

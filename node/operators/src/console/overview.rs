@@ -46,20 +46,11 @@ async fn show(request: SignedInRequest) -> Response {
         admin.activity.collect(),
         count_blocked(admin)
     );
-    let collected = match collected {
-        Ok(collected) => collected,
+    let diagnostics = match collected {
+        Ok(diagnostics) => diagnostics,
         Err(error) => return request.admin_error_page(&error),
     };
-    let findings = collected
-        .as_ref()
-        .map(|diagnostics| finding_rows(&request, diagnostics));
-    let diagnostics = match collected {
-        Some(diagnostics) => diagnostics,
-        None => ClusterDiagnostics {
-            status: admin.status().await,
-            ..ClusterDiagnostics::default()
-        },
-    };
+
     // The gauge avoids a scan of all sessions.
     let tickets = diagnostics.status.tickets.as_ref();
     let sessions = tickets.and_then(|tickets| tickets.get(TicketKind::Tgt.label())?.as_u64());
@@ -67,7 +58,7 @@ async fn show(request: SignedInRequest) -> Response {
     request.render(
         "overview.html",
         context! {
-            findings => findings.unwrap_or_default(),
+            findings => finding_rows(&request, &diagnostics),
             crash_safety => diagnostics.status.crash_safety().map(|safety| Value::from(Serde(safety))),
             sessions,
             throttled => throttled.ok(),

@@ -3,6 +3,8 @@
 //! The template folder can override the templates and messages of the account page, but not those
 //! of the console.
 
+use std::collections::HashSet;
+
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -291,9 +293,12 @@ impl<S: Site> SignedInRequest<S> {
 /// Joins two message files that have one message on each line. A key in `own` takes precedence, so
 /// that the console can use the terms of the manual.
 fn override_messages(shared: &str, own: &str) -> String {
+    let own_entries = own.lines().filter_map(|line| line.split_once(" = "));
+    let own_keys: HashSet<&str> = own_entries.map(|(key, _)| key).collect();
+
     let is_kept = |line: &&str| {
         let entry = line.split_once(" = ");
-        entry.is_none_or(|(key, _)| !own.contains(&format!("\n{key} = ")))
+        entry.is_none_or(|(key, _)| !own_keys.contains(key))
     };
     let lines: Vec<&str> = shared.lines().filter(is_kept).chain([own]).collect();
     lines.join("\n")

@@ -119,7 +119,7 @@ impl PeakRecorder {
         let saving = async {
             loop {
                 tokio::time::sleep(SAVE_INTERVAL).await;
-                self.save().await;
+                castor_util::panics::propagate(self.try_save().await);
             }
         };
         tokio::join!(sampling, saving);
@@ -127,11 +127,19 @@ impl PeakRecorder {
 
     /// Takes a sample and writes the file.
     pub async fn save(&self) {
+        // A panic must not interrupt the shutdown.
+        if let Err(error) = self.try_save().await {
+            tracing::error!(%error, "saving the peaks was interrupted");
+        }
+    }
+
+    async fn try_save(&self) -> Result<(), tokio::task::JoinError> {
         self.sample().await;
+
         let inner = Arc::clone(&self.0);
-        // The task fails only if it panics, and the panic has been logged.
-        let _ = tokio::task::spawn_blocking(move || inner.peaks.save()).await;
+        castor_util::blocking::spawn(move || inner.peaks.save()).await?;
         self.0.stored.set(self.0.peaks.problem().is_none().into());
+        Ok(())
     }
 
     /// Returns the current peaks and the resource limits of this node.

@@ -70,7 +70,7 @@ pub struct MfaManager {
     throttle: Throttle,
     rng: Rng,
     metrics: MfaMetrics,
-    mail: Option<Mailer>,
+    mail: Mailer,
     renumbering_cache: RenumberingCache,
     handle_index: passkeys::SharedHandleIndex,
     /// Limits the concurrent tasks that bind records to account ids.
@@ -146,8 +146,8 @@ fn record_id(user: &UserName) -> DocumentId {
 }
 
 impl MfaManager {
-    /// Creates a manager that stores records in `documents` and reports invalid codes to
-    /// `throttle`.
+    /// Creates a manager that stores records in `documents`, reports invalid codes to `throttle`,
+    /// and notifies users through `mail`.
     ///
     /// # Errors
     /// Fails if a metric is already registered.
@@ -155,6 +155,7 @@ impl MfaManager {
         documents: Documents,
         tickets: Tickets,
         throttle: Throttle,
+        mail: Mailer,
         rng: Rng,
         metrics: &Registry,
     ) -> prometheus::Result<Self> {
@@ -165,7 +166,7 @@ impl MfaManager {
             throttle,
             rng,
             metrics: MfaMetrics::register(metrics)?,
-            mail: None,
+            mail,
             renumbering_cache: RenumberingCache::default(),
             handle_index: passkeys::SharedHandleIndex::default(),
             binding_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_BINDINGS)),

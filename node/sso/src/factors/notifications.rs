@@ -1,28 +1,18 @@
 //! Notifies users of MFA events by email. The cluster sends one message per event.
 
-use std::time::Duration;
-
 use super::{CodePurpose, MfaManager};
 use crate::mail::{Mailer, Notification};
 use castor_cluster::tickets::SingleUseOutcome;
 
 impl MfaManager {
-    /// Enables email notifications.
-    #[must_use]
-    pub fn with_mail(mut self, mail: Mailer) -> Self {
-        self.mail = Some(mail);
-        self
-    }
-
-    /// Returns the mailer, if there is one.
-    pub fn mail(&self) -> Option<&Mailer> {
-        self.mail.as_ref()
+    /// Returns the mailer.
+    pub fn mail(&self) -> &Mailer {
+        &self.mail
     }
 
     /// Queues a notification. `event_id` must stay the same when the request is retried, possibly
     /// on another node.
     pub fn notify(&self, notification: Notification, event_id: &str) {
-        let Some(mail) = &self.mail else { return };
         let factors = self.clone();
         let event_id = format!("mail {} {event_id}", notification.user);
         let should_send = async move {
@@ -30,22 +20,14 @@ impl MfaManager {
             // Without a quorum, a duplicate message is better than none.
             factors.claim_once(event_id.as_bytes(), &claim_id).await != SingleUseOutcome::Rejected
         };
-        mail.notify(notification, should_send);
+        self.mail.notify(notification, should_send);
     }
 
     /// Queues a warning about invalid codes, if one is due.
     pub(crate) fn notify_failed_attempts(&self, notification: Notification, purpose: CodePurpose) {
-        let Some(mail) = &self.mail else { return };
         let (factors, user) = (self.clone(), notification.user.clone());
-        mail.notify(notification, async move {
+        self.mail.notify(notification, async move {
             factors.claim_failure_warning(&user, purpose).await
         });
-    }
-
-    /// Waits up to `timeout` for queued messages to be sent.
-    pub async fn drain_mail(&self, timeout: Duration) {
-        if let Some(mail) = &self.mail {
-            mail.drain(timeout).await;
-        }
     }
 }

@@ -85,7 +85,7 @@ impl MfaManager {
         let digest = self.documents.versions().read().digest();
         if index.digest != Some(digest) {
             let documents = self.documents.clone();
-            let task = tokio::task::spawn_blocking(move || {
+            let task = castor_util::blocking::spawn(move || {
                 index.refresh(&documents);
                 index
             });

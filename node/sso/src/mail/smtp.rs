@@ -89,7 +89,8 @@ async fn prepare(config: &Config) -> Result<SmtpParameters, SendMailError> {
     };
     let (settings, client_id) = (config.mail.clone(), ehlo_name::find(config).await);
     // Loading the parameters reads files.
-    let params = tokio::task::spawn_blocking(move || load_parameters(&settings, server, client_id));
+    let params =
+        castor_util::blocking::spawn(move || load_parameters(&settings, server, client_id));
     params
         .await
         .map_err(|error| SendMailError::transient(error.to_string()))?

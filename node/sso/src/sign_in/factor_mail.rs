@@ -20,12 +20,8 @@ pub fn notify_user(
     event: AccountEvent,
     event_id: &str,
 ) {
-    if let Some(factors) = &context.sso.factors {
-        factors.notify(
-            build_notification(context, user, attributes, event),
-            event_id,
-        );
-    }
+    let notification = build_notification(context, user, attributes, event);
+    context.sso.factors.notify(notification, event_id);
 }
 
 /// Notifies the user if a recovery code was used, or if invalid codes suggest an attack.
@@ -37,9 +33,7 @@ pub(super) fn notify_code_result(
     verification: CodeVerification,
     event_id: &str,
 ) {
-    let Some(factors) = &context.sso.factors else {
-        return;
-    };
+    let factors = &context.sso.factors;
     let user = &record.user;
     match verification {
         CodeVerification::Valid => {

@@ -129,7 +129,7 @@ impl RequestNotes<'_> {
 
 /// Decides which requests are handed back, and counts them.
 #[derive(Debug)]
-pub struct HandBack {
+pub(super) struct HandBack {
     counter: IntCounter,
     /// What happened to recent requests, keyed by request id.
     notes: Cache<(String, RequestNote), ()>,
@@ -140,7 +140,7 @@ impl HandBack {
     ///
     /// # Errors
     /// Fails if a metric is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = IntCounter::new(
             "castor_http_handed_back_total",
             "Requests handed back to the reverse proxy.",

@@ -11,7 +11,7 @@ const MAX_IN_FLIGHT: u32 = 4096;
 
 /// Tracks the requests that run to completion after a disconnect.
 #[derive(Debug)]
-pub struct InFlightRequests {
+pub(super) struct InFlightRequests {
     permits: Arc<Semaphore>,
     active: IntGauge,
     overflows: IntCounter,
@@ -29,7 +29,7 @@ impl InFlightRequests {
     ///
     /// # Errors
     /// Fails if a metric is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let active = IntGauge::new(
             "castor_http_requests_under_way",
             "Running requests that will complete even if the client disconnects; at most 4,096.",

@@ -41,11 +41,12 @@ pub mod request;
 pub mod sites;
 pub mod target;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use castor_proto::seal::aead::NONCE_BYTES;
 use castor_replication::driver::Readiness;
+use prometheus::Registry;
 use tokio::sync::Semaphore;
 
 use crate::consents::{self, ConsentStore};
@@ -53,7 +54,7 @@ use crate::factors::{MfaManager, tokens};
 use crate::slo::SingleLogout;
 use castor_audit::Audit;
 use castor_authn::{AuthenticatorChain, Throttle};
-use castor_cluster::documents::Documents;
+use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::tickets::{OFFLINE_ACCESS_FORMAT, Replica, Tickets};
 use castor_config::LiveConfig;
 use castor_outbound::OutboundClient;
@@ -66,7 +67,8 @@ use castor_web::cookies::CookieJar;
 use castor_web::pin::CookiePins;
 use hand_back::HandBack;
 use in_flight::InFlightRequests;
-pub use login::reset::ResetQueue;
+use login::reset::ResetQueue;
+use pending::PendingLogins;
 use target::ProtocolAdapter;
 
 /// The feature that a node advertises if it supports OpenID Connect.
@@ -75,6 +77,24 @@ pub const OIDC_FEATURE: &str = "openid-connect";
 pub const OAUTH_GRANTS_FEATURE: &str = "oauth-grants";
 /// The feature that a node advertises if it can continue a logout that was posted to another node.
 pub const POSTED_LOGOUT_FEATURE: &str = "posted-logout";
+
+/// The features that this node advertises to its peers.
+const FEATURES: [&str; 14] = [
+    login::SEALED_ATTEMPT_FEATURE,
+    tokens::HARDWARE_TOKENS_FEATURE,
+    OIDC_FEATURE,
+    OAUTH_GRANTS_FEATURE,
+    POSTED_LOGOUT_FEATURE,
+    OFFLINE_ACCESS_FORMAT,
+    gate::GATE_FEATURE,
+    gate::HOOK_FEATURE,
+    gate::RESET_FEATURE,
+    consents::CONSENT_FEATURE,
+    consents::NOTICE_FEATURE,
+    idp::UPSTREAM_FEATURE,
+    login::PASSKEYS_FEATURE,
+    login::CHALLENGE_DECIDERS_FEATURE,
+];
 
 /// How long a login waits for the node to become ready. That takes a few hundred milliseconds after
 /// a start or a suspension.
@@ -108,20 +128,20 @@ pub struct Sso {
     pub rng: Rng,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// `None` if the node has no document store.
-    pub factors: Option<MfaManager>,
-    /// `None` if the node has no document store. Users are then prompted for consent every time.
-    pub consents: Option<ConsentStore>,
+    /// Stores and verifies second factors.
+    pub factors: MfaManager,
+    /// Stores consents to attribute release.
+    pub consents: ConsentStore,
     /// Private, so that no protocol can bypass the gate.
     tickets: Tickets,
     protocols: Vec<Box<dyn ProtocolAdapter>>,
     prefix: String,
     readiness_waiters: Semaphore,
     reset_queue: ResetQueue,
-    write_watcher: OnceLock<gate::WriteWatcher>,
+    write_watcher: gate::WriteWatcher,
     in_flight: InFlightRequests,
     hand_back: HandBack,
-    pending: pending::PendingLogins,
+    pending: PendingLogins,
     hook_metrics: gate::HookMetrics,
 }
 
@@ -150,23 +170,33 @@ pub struct SsoDependencies {
     pub rng: Rng,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// Tracks requests that continue after their client has disconnected.
-    pub in_flight: InFlightRequests,
-    /// Counts requests that are handed back to the reverse proxy.
-    pub hand_back: HandBack,
-    /// Stores pending logins.
-    pub pending: pending::PendingLogins,
-    /// Counts the verdicts of the login hook.
-    pub hook_metrics: gate::HookMetrics,
-    /// Limits the requests for reset links.
-    pub reset_queue: ResetQueue,
+    /// Stores and verifies second factors.
+    pub factors: MfaManager,
+    /// Stores consents to attribute release.
+    pub consents: ConsentStore,
+    /// Sends queries to peers.
+    pub peer_queries: PeerQueries,
+    /// The protocols that use the login page. The first one that recognizes a request handles it.
+    pub protocols: Vec<Box<dyn ProtocolAdapter>>,
 }
 
 impl Sso {
-    /// Creates the state without MFA, consent storage or protocols.
-    pub fn new(deps: SsoDependencies) -> Self {
+    /// Creates the state, registers its handlers for peer queries, and advertises this node's
+    /// features to its peers.
+    ///
+    /// # Errors
+    /// Fails if a metric is already registered.
+    pub fn new(deps: SsoDependencies, registry: &Registry) -> prometheus::Result<Arc<Self>> {
         let prefix = deps.config.load().http.prefix.0.clone();
-        Self {
+        let reset_queue = ResetQueue::register(registry)?;
+        let in_flight = InFlightRequests::register(registry)?;
+        let hand_back = HandBack::register(registry)?;
+        let pending = PendingLogins::register(registry, deps.peer_queries.clone(), &deps.rng)?;
+        let hook_metrics = gate::HookMetrics::register(registry)?;
+
+        deps.tickets.announce_formats(&FEATURES);
+
+        Ok(Arc::new_cyclic(|sso| Self {
             config: deps.config,
             web: deps.web,
             services: deps.services,
@@ -179,61 +209,18 @@ impl Sso {
             outbound: deps.outbound,
             rng: deps.rng,
             slo: deps.slo,
-            factors: None,
-            consents: None,
-            protocols: Vec::new(),
+            factors: deps.factors,
+            consents: deps.consents,
+            protocols: deps.protocols,
             prefix,
             readiness_waiters: Semaphore::new(MAX_READINESS_WAITERS),
-            reset_queue: deps.reset_queue,
-            write_watcher: OnceLock::new(),
-            in_flight: deps.in_flight,
-            hand_back: deps.hand_back,
-            pending: deps.pending,
-            hook_metrics: deps.hook_metrics,
-        }
-    }
-
-    /// Sets the MFA manager, and advertises this node's features to its peers.
-    #[must_use]
-    pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
-        let mfa_features = [
-            login::SEALED_ATTEMPT_FEATURE,
-            tokens::HARDWARE_TOKENS_FEATURE,
-        ];
-        let mfa_features = factors.iter().flat_map(|_| mfa_features);
-        let base_features = [
-            OIDC_FEATURE,
-            OAUTH_GRANTS_FEATURE,
-            POSTED_LOGOUT_FEATURE,
-            OFFLINE_ACCESS_FORMAT,
-            gate::GATE_FEATURE,
-            gate::HOOK_FEATURE,
-            gate::RESET_FEATURE,
-            consents::CONSENT_FEATURE,
-            consents::NOTICE_FEATURE,
-            idp::UPSTREAM_FEATURE,
-            login::PASSKEYS_FEATURE,
-            login::CHALLENGE_DECIDERS_FEATURE,
-        ];
-        let features: Vec<&str> = mfa_features.chain(base_features).collect();
-        self.tickets.announce_formats(&features);
-        self.factors = factors;
-        self
-    }
-
-    /// Stores consents in `documents`.
-    #[must_use]
-    pub fn with_consents(mut self, documents: Option<Documents>) -> Self {
-        self.consents = documents.map(ConsentStore::new);
-        self
-    }
-
-    /// Adds a protocol that uses the login page. The first protocol that recognizes a request
-    /// handles it.
-    #[must_use]
-    pub fn with_protocol(mut self, protocol: impl ProtocolAdapter + 'static) -> Self {
-        self.protocols.push(Box::new(protocol));
-        self
+            reset_queue,
+            write_watcher: gate::WriteWatcher::new(Weak::clone(sso), deps.peer_queries),
+            in_flight,
+            hand_back,
+            pending,
+            hook_metrics,
+        }))
     }
 
     /// Waits up to `timeout` for requests that continue after their client has disconnected.

@@ -15,7 +15,6 @@ use super::gate::{
     FinishedWrite, KeptSession, PasswordWrite, SiteSession, WriteKind, WriteOutcome,
 };
 use super::request::RequestContext;
-use crate::factors::MfaManager;
 use crate::mail::AccountEvent;
 use castor_audit::AuditAction;
 use castor_authn::throttle::ThrottleAttempt;
@@ -226,11 +225,8 @@ async fn wait_for_first_request(
     form_id: &str,
     digest: &SubmissionDigest,
 ) -> FirstRequest {
-    let Some(factors) = &sso.factors else {
-        return FirstRequest::Absent;
-    };
     let claim_id = hex::encode(sso.rng.bytes::<16>());
-    let claim = factors.claim_once(&digest.0, &claim_id).await;
+    let claim = sso.factors.claim_once(&digest.0, &claim_id).await;
     let deadline = timer_now() + RESULT_TIMEOUT;
     while timer_now() < deadline {
         let result = digest.find_result(sso);
@@ -323,12 +319,11 @@ pub(super) fn notify_change(
     recovery_address: Option<String>,
     outcome: WriteOutcome,
 ) {
-    if let Some(mailer) = context.sso.factors.as_ref().and_then(MfaManager::mail) {
-        let event = match outcome {
-            WriteOutcome::Confirmed => AccountEvent::PasswordChanged,
-            WriteOutcome::Unconfirmed => AccountEvent::PasswordUnconfirmed,
-        };
-        let notification = build_notification(context, &user.name, &user.attributes, event);
-        mailer.notify_password_change(notification, recovery_address);
-    }
+    let event = match outcome {
+        WriteOutcome::Confirmed => AccountEvent::PasswordChanged,
+        WriteOutcome::Unconfirmed => AccountEvent::PasswordUnconfirmed,
+    };
+    let notification = build_notification(context, &user.name, &user.attributes, event);
+    let mailer = context.sso.factors.mail();
+    mailer.notify_password_change(notification, recovery_address);
 }

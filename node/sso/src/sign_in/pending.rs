@@ -37,10 +37,10 @@ const QUERY_TOPIC: &str = "pending-login";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pending logins that this node has stored.
-pub struct PendingLogins {
+pub(super) struct PendingLogins {
     users: Cache<String, Arc<Mutex<UserStates>>>,
     local: Cache<String, String>,
-    peer_queries: Option<PeerQueries>,
+    peer_queries: PeerQueries,
     witness: RestartWitness,
     kept_locally: IntCounter,
     evicted: IntCounter,
@@ -81,9 +81,9 @@ impl PendingLogins {
     ///
     /// # Errors
     /// Fails if the metric is already registered.
-    pub fn register(
+    pub(super) fn register(
         registry: &Registry,
-        peer_queries: Option<PeerQueries>,
+        peer_queries: PeerQueries,
         rng: &Rng,
     ) -> prometheus::Result<Self> {
         let counter = IntCounterVec::new(
@@ -100,13 +100,13 @@ impl PendingLogins {
             .max_capacity(MAX_LOCAL_BYTES)
             .time_to_live(MAX_LIFETIME)
             .build();
-        if let Some(peer_queries) = &peer_queries {
-            let local = local.clone();
-            peer_queries.register(QUERY_TOPIC, move |_, id: String| {
-                let local = local.clone();
-                async move { local.remove(&id).await }
-            });
-        }
+
+        let served = local.clone();
+        peer_queries.register(QUERY_TOPIC, move |_, id: String| {
+            let local = served.clone();
+            async move { local.remove(&id).await }
+        });
+
         Ok(Self {
             users: Cache::builder()
                 .eviction_policy(EvictionPolicy::lru())
@@ -140,7 +140,6 @@ impl PendingLogins {
         }
         let responses = self
             .peer_queries
-            .as_ref()?
             .query_all::<Option<String>>(QUERY_TOPIC, &id, QUERY_TIMEOUT)
             .await;
         responses.into_values().find_map(|response| response.ok()?)

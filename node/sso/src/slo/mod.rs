@@ -355,21 +355,17 @@ impl SloShared {
 }
 
 impl SingleLogout {
-    /// Starts the task that sends the logout requests which replication assigns to this node.
-    pub fn start(deps: SloDependencies) -> Self {
-        let slo = Self {
+    /// Creates the sender. It needs a task for [`Self::process_assigned_logouts`].
+    pub fn new(deps: SloDependencies) -> Self {
+        Self {
             shared: Arc::new(SloShared {
                 deps,
-                // The task below holds one extra permit while it waits for the next session.
+                // That task holds one extra permit while it waits for the next session.
                 pending: Arc::new(Semaphore::new(MAX_PENDING_SESSIONS as usize + 1)),
                 active: Semaphore::new(MAX_ACTIVE_SESSIONS),
                 rechecks: Semaphore::new(MAX_RECHECKS),
             }),
-        };
-        let worker = slo.clone();
-        // The task ends when replication ends.
-        tokio::spawn(async move { worker.process_assigned_logouts().await });
-        slo
+        }
     }
 
     /// Starts the logout requests for a session that ended without a browser. Returns the services
@@ -459,7 +455,8 @@ impl SingleLogout {
     }
 
     /// Sends the logout requests of expired sessions and those that failed nodes left behind.
-    async fn process_assigned_logouts(self) {
+    /// Returns when replication ends.
+    pub async fn process_assigned_logouts(self) {
         loop {
             // At the limit, further sessions wait in the replication driver's queue, which is
             // bounded as well.

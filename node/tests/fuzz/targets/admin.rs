@@ -1,4 +1,4 @@
-//! Fuzzes operator requests (paths, queries, forms, JSON and bearer tokens) against a real replica.
+//! Fuzzes operator requests (paths, queries, forms, JSON and bearer tokens) against a whole node.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -8,7 +8,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use castor_node::app::assembly::Assembly;
+use castor_cluster::documents::Documents;
+use castor_cluster::snapshot::SessionSnapshots;
+use castor_ops::lifecycle::Signals;
 use castor_proto::ticket::{Payload, Principal, Tgt, TicketId};
 use castor_proto::time::TicketTime;
 use castor_replication::driver::memory::MemoryNet;
@@ -17,14 +19,16 @@ use castor_replication::engine::NewReusableTicket;
 use castor_server::{Peer, PeerAddress};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
+use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
 use tower::{Service, ServiceExt as _};
 
 use super::common::{self, ClusterFiles, TOKEN};
 
 const SESSIONS: usize = 4;
-/// The replica is replaced after this many sessions, because it keeps tombstones for hours.
-const MAX_SESSIONS_PER_REPLICA: usize = 400;
+/// The node is replaced after this many sessions, because it keeps tombstones for hours.
+const MAX_SESSIONS_PER_NODE: usize = 400;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
@@ -36,10 +40,15 @@ type RequestHandler = Box<dyn Fn(Request<Full<Bytes>>) -> ResponseFuture>;
 struct AdminFixture {
     runtime: Runtime,
     handle: ReplicationHandle,
+    documents: Documents,
+    /// The digest of the documents when the node became ready.
+    initial_digest: u128,
+    snapshots: SessionSnapshots,
     socket: RequestHandler,
     ops: RequestHandler,
     sessions: Vec<TicketId>,
     sessions_created: usize,
+    _files: ClusterFiles,
 }
 
 thread_local! {
@@ -81,12 +90,6 @@ pub fn admin(bytes: &[u8]) {
         return;
     };
     FIXTURE.with_borrow_mut(|slot| {
-        if slot
-            .as_ref()
-            .is_some_and(|fixture| fixture.sessions_created > MAX_SESSIONS_PER_REPLICA)
-        {
-            *slot = None;
-        }
         let fixture = slot.get_or_insert_with(AdminFixture::start);
         let kind = RequestKind::classify(&request);
         let handler = if via_socket {
@@ -101,7 +104,12 @@ pub fn admin(bytes: &[u8]) {
             fixture.runtime.block_on(async { handler(request).await })
         });
         fixture.check_response(kind, is_authorized, status, &response);
-        fixture.reset();
+
+        if fixture.is_reusable() {
+            fixture.reset();
+        } else {
+            *slot = None;
+        }
     });
 }
 
@@ -175,36 +183,52 @@ where
 impl AdminFixture {
     fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
+            .enable_all()
             .max_blocking_threads(1)
             .build()
             .expect("build the runtime");
-        let folder = tempfile::tempdir().expect("create a folder");
-        std::fs::write(folder.path().join("users.toml"), "").expect("write the users file");
-        std::fs::create_dir(folder.path().join("services")).expect("create a folder");
-        let set = ["audit.file=/dev/null", "authn.password.threads=1"];
-        let set = set.map(str::to_owned).to_vec();
-        let token = format!("token = \"{TOKEN}\"");
-        let preflight = ClusterFiles::write(folder.path()).load_node_config("cas1", &token, set);
-        let (assembly, ..) = {
-            let _entered = runtime.enter();
-            common::start_node(&preflight, &MemoryNet::default(), false, |_| {})
-        };
-        let Assembly {
-            components,
-            routers,
-            ..
-        } = assembly;
+
+        let proxy = runtime.block_on(start_closing_proxy());
+        let set = vec![
+            "audit.file=/dev/null".to_owned(),
+            "authn.password.threads=1".to_owned(),
+            format!("outbound.proxy=http://{proxy}"),
+        ];
+        let files = ClusterFiles::write("", &[]);
+        let inputs = files.load_node_config("cas1", &format!("token = \"{TOKEN}\""), set);
+
+        let net = MemoryNet::default();
+        let join = move |_, _, parts| common::join_in_memory(&net, parts);
+        let app = runtime.block_on(common::start_node(inputs, join));
+        let components = app.components();
         let mut fixture = Self {
             runtime,
-            handle: components.handle,
-            socket: box_handler(routers.admin),
-            ops: box_handler(routers.ops),
+            handle: components.handle.clone(),
+            documents: components.documents.clone(),
+            initial_digest: 0,
+            snapshots: components.snapshots.clone(),
+            socket: box_handler(app.routers().admin.clone()),
+            ops: box_handler(app.routers().ops.clone()),
             sessions: Vec::new(),
             sessions_created: 0,
+            _files: files,
         };
+
+        let no_signals = Signals::from_channel(mpsc::channel(1).1);
+        fixture.runtime.spawn(app.run(no_signals));
         fixture.reset();
+        fixture.initial_digest = fixture.documents.versions().read().digest();
         fixture
+    }
+
+    /// Returns whether [`Self::reset`] can undo the requests so far. Otherwise the effect of an
+    /// input would depend on earlier ones.
+    fn is_reusable(&self) -> bool {
+        let is_stopping = self.snapshots.is_shutdown_requested();
+
+        self.sessions_created <= MAX_SESSIONS_PER_NODE
+            && self.documents.versions().read().digest() == self.initial_digest
+            && !self.runtime.block_on(is_stopping)
     }
 
     fn is_live(&self, id: &TicketId) -> bool {
@@ -226,7 +250,7 @@ impl AdminFixture {
                 tokio::task::yield_now().await;
             }
         };
-        let ready = async { tokio::time::timeout(Duration::from_secs(5), ready).await };
+        let ready = async { tokio::time::timeout(Duration::from_mins(1), ready).await };
         self.runtime
             .block_on(ready)
             .expect("the node becomes ready");
@@ -246,7 +270,9 @@ impl AdminFixture {
         status: StatusCode,
         response: &[u8],
     ) {
-        let allowed_statuses = [200, 400, 401, 403, 404, 405, 413, 414, 415, 422, 423, 503];
+        let allowed_statuses = [
+            200, 204, 400, 401, 403, 404, 405, 409, 413, 414, 415, 422, 423, 503,
+        ];
         assert!(allowed_statuses.contains(&status.as_u16()), "{status}");
         let text = String::from_utf8_lossy(response);
         for id in &self.sessions {
@@ -295,6 +321,15 @@ impl AdminFixture {
             assert!(listed.len() <= SESSIONS, "{response}");
         }
     }
+}
+
+/// Starts a proxy that closes every connection, so that no URL in an input is ever contacted.
+async fn start_closing_proxy() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind a port");
+    let address = listener.local_addr().expect("a bound address");
+
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    address
 }
 
 /// Builds the session of user `number`. Each user has a different IP address.

@@ -231,7 +231,6 @@ impl ConformanceSuite {
         let options = ClusterOptions {
             settings,
             services: vec![vault_definition(), cas_definition(42, "library", library)],
-            documents: true,
             ..ClusterOptions::default()
         };
         let mut idps = Vec::new();

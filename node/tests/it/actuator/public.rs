@@ -94,12 +94,10 @@ async fn index_links_to_existing_endpoints() {
         let (code, text) = operators
             .actuator(AdminCaller::Token, "GET", &expanded, "")
             .await;
-        // A single session supports only DELETE, some endpoints require parameters, and this node
-        // has no logger.
+        // A single session supports only DELETE, and some endpoints require parameters.
         let expected = match name.as_str() {
             "ssoSessions-ticket" => 405,
             "ticketRegistry-query" | "releaseAttributes" => 400,
-            "loggers" | "loggers-name" => 404,
             _ => 200,
         };
         assert_eq!(code, expected, "{name} {expanded}: {text}");
@@ -170,6 +168,12 @@ async fn statistics_count_active_and_ended_tickets() {
     let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
     let operators = &node.operators;
+    // The marker that ends the sessions of the disabled user is a tombstone too.
+    let has_marker = || !node.handle.store().is_empty();
+    cluster
+        .wait_until("the users file is applied", has_marker)
+        .await;
+
     let mut browser = Browser::new();
     let service = "/cas/login?service=https://portal.example.edu/";
     browser.log_in(&node.router, service).await;
@@ -182,7 +186,7 @@ async fn statistics_count_active_and_ended_tickets() {
     );
     assert_eq!(
         (&before["expiredTgts"], &before["expiredSts"]),
-        (&0.into(), &Value::Null)
+        (&1.into(), &Value::Null)
     );
     assert!(before["upTime"].as_u64().unwrap() <= started_at.elapsed().as_secs());
     for memory in ["totalMemory", "maxMemory", "freeMemory"] {
@@ -197,7 +201,7 @@ async fn statistics_count_active_and_ended_tickets() {
     let (_, after) = fetch_without_token(operators, "/statistics").await;
     assert_eq!(
         (&after["unexpiredTgts"], &after["expiredTgts"]),
-        (&1.into(), &1.into())
+        (&1.into(), &2.into())
     );
     let (_, info) = fetch_without_token(operators, "/info").await;
     assert_eq!(info["build"]["version"], env!("CARGO_PKG_VERSION"));

@@ -42,10 +42,11 @@ async fn preview_matches_validation_and_needs_no_password() {
         "{json}"
     );
     assert!(!response.to_string().contains("ssn"), "{response}");
-    assert!(
-        cluster.nodes[0].handle.store().is_empty(),
-        "a preview issues no ticket"
-    );
+
+    let handle = &cluster.nodes[0].handle;
+    let sessions = handle.store().sessions_of("casuser").len();
+    let tickets = handle.status().await.unwrap().single_use_tickets;
+    assert_eq!((sessions, tickets), (0, 0), "a preview issues no ticket");
 }
 
 #[tokio::test]

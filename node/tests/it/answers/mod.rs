@@ -100,7 +100,7 @@ async fn start_unready_node() -> TestCluster {
         tune: Some(|engine| engine.bootstrap_wait = 3_600_000_000),
         ..ClusterOptions::default()
     };
-    TestCluster::spawn(1, options)
+    TestCluster::start_first_node(options).await
 }
 
 fn clear_services(fixture: &CasFixture) {

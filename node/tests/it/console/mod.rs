@@ -22,7 +22,6 @@ async fn start_cluster(size: usize, extra: &[(&'static str, &'static str)]) -> T
     ];
     let options = ClusterOptions {
         settings: roles.into_iter().chain(extra.iter().copied()).collect(),
-        documents: size == 1,
         ..ClusterOptions::default()
     };
     TestCluster::start(size, options).await

@@ -127,12 +127,7 @@ impl Target {
     /// Returns everything that the help desk's forms can change.
     fn state(&self, node: &TestNode) -> (usize, bool, usize) {
         let record = mfa_record(node, self.name);
-        let bypass_code = node
-            .sso
-            .factors
-            .as_ref()
-            .unwrap()
-            .active_bypass_code(&record);
+        let bypass_code = node.sso.factors.active_bypass_code(&record);
         (
             record.totp.len(),
             bypass_code.is_some(),
@@ -155,13 +150,9 @@ async fn start(admins: &'static str, viewers: &'static str) -> TestCluster {
             ("console.viewers", viewers),
             ("console.help_desk", HELP_DESK.0),
         ],
-        documents: true,
         ..ClusterOptions::default()
     };
-    let cluster = TestCluster::start(1, options).await;
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    documents.wait_until_caught_up().await;
-    cluster
+    TestCluster::start(1, options).await
 }
 
 /// Creates an ordinary user, a viewer and an administrator, except for the operator.

@@ -187,8 +187,8 @@ async fn last_use_is_unknown_until_a_login_and_survives_an_edit() {
 
 #[tokio::test]
 async fn list_says_when_last_use_lacks_a_node() {
-    // These nodes do not serve peer queries, like those of an older release.
     let cluster = start_cluster(2, &[]).await;
+    cluster.isolate(0);
     let list = open_as(
         &mut browser(),
         &[&cluster.nodes[0].router],
@@ -291,7 +291,7 @@ async fn file_definitions_and_viewers_are_read_only() {
         assert!(portal.body.contains("service-0.json"), "{}", portal.body);
         assert!(!portal.body.contains("value=\"save\""));
     }
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
+    let documents = &cluster.nodes[0].documents;
     assert!(documents.versions().read().is_empty());
 }
 
@@ -313,7 +313,7 @@ async fn raw_definition_is_stored_verbatim() {
     )
     .await;
     let stored = |cluster: &TestCluster| {
-        let documents = cluster.nodes[0].documents.as_ref().unwrap();
+        let documents = &cluster.nodes[0].documents;
         let versions = documents.versions().read();
         versions
             .by_kind("service")

@@ -125,6 +125,7 @@ async fn notice_is_shown_on_login_page_during_its_period() {
 #[tokio::test]
 async fn refusals_are_localized_and_name_unresponsive_nodes() {
     let cluster = start_cluster(3, &[]).await;
+    cluster.isolate(0);
     let router = &cluster.nodes[0].router;
     let unknown_service = "/cas/login?service=https://nowhere.example/";
     let refused = Browser::new().get(router, unknown_service).await;

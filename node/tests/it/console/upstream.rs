@@ -35,7 +35,6 @@ async fn start_cluster() -> (TestCluster, tempfile::NamedTempFile) {
             ("authn.upstream", table.leak()),
         ],
         services: vec![UNKNOWN_IDP_SERVICE],
-        documents: true,
         ..ClusterOptions::default()
     };
     (TestCluster::start(1, options).await, secret)

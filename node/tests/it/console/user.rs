@@ -18,13 +18,9 @@ async fn start_with_help_desk(admins: &'static str, options: ClusterOptions) -> 
             ("console.help_desk", HELP_DESK.0),
             ("console.admins", admins),
         ],
-        documents: true,
         ..options
     };
-    let cluster = TestCluster::start(1, options).await;
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    documents.wait_until_caught_up().await;
-    cluster
+    TestCluster::start(1, options).await
 }
 
 /// Gives `casuser` a session, a refusal by an access rule, a second factor and a wrong password.
@@ -138,7 +134,7 @@ async fn unresponsive_source_is_not_shown_as_empty() {
         ("unit=it", "cannot determine whether casuser", false),
     ] {
         let options = ClusterOptions {
-            attribute_sources: vec![toml::from_str(&source).unwrap()],
+            attribute_sources: vec![source.clone()],
             ..ClusterOptions::default()
         };
         let cluster = start_with_help_desk(admins, options).await;
@@ -157,8 +153,8 @@ async fn unresponsive_source_is_not_shown_as_empty() {
 
 #[tokio::test]
 async fn unresponsive_nodes_are_not_shown_as_empty() {
-    // These nodes replicate tickets but do not serve peer queries.
     let cluster = start_cluster(3, &[]).await;
+    cluster.isolate(0);
     let router = &cluster.nodes[0].router;
     let page = open_as(&mut browser(), &[router], USER_PAGE, VIEWER).await;
     for part in ["n2, n3", "It is not known", "This node knows of none"] {

@@ -11,6 +11,7 @@ use castor_user::UserName;
 use serde_json::Value;
 
 use super::{CASUSER, enroll_totp, mfa_record, start_cluster, submit_code, submit_password};
+use crate::util::THREE_VOTERS;
 use crate::util::cluster::TestNode;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, hidden_field};
@@ -20,7 +21,7 @@ pub(super) const WRONG_CODE: &str = "12345";
 
 /// Verifies a code of `casuser` as part of a new login attempt.
 pub(super) async fn verify_code(node: &TestNode, code: &str) -> CodeVerification {
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let attempt = node.sso.rng.bytes::<16>().map(char::from);
     let attempt = String::from_iter(attempt);
     factors
@@ -46,7 +47,7 @@ async fn totp_is_disabled_after_100_consecutive_failures() {
     let node = &cluster.nodes[0];
     let mut phone = enroll_totp(node, "casuser", "Phone").await;
     let recovery = RecoveryCode::new(&[7; 10]);
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let hash = recovery.hash(&factors.recovery_key(&UserName::from_stored("casuser")));
     let add = |record: &mut MfaRecord| {
         record.recovery = vec![hash.clone()];
@@ -159,9 +160,10 @@ async fn codes_are_always_throttled_and_operator_can_clear() {
 
 #[tokio::test]
 async fn without_quorum_records_are_read_only_and_codes_unverified() {
-    let cluster = start_cluster(&[("factors.voters", "n1,n2,n3")]).await;
+    let cluster = start_cluster(&[THREE_VOTERS]).await;
+    cluster.lose_quorum().await;
     let node = &cluster.nodes[0];
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     assert!(
         factors
             .reset(&UserName::from_stored("casuser"), "professor", false, None)
@@ -188,7 +190,7 @@ async fn lockout_in_password_reset_blocks_no_login() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     let mut phone = enroll_totp(node, "casuser", "Phone").await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let verify_for_reset = async |code: &str| {
         node.sso.throttle.reset_code_failures("casuser").await;
         factors

@@ -78,7 +78,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
     assert_eq!(count("MFA_SUCCESS", "by a pass for a day"), 3);
     // An MFA reset also revokes the bypass code.
     super::resets::reset_mfa(node, AdminCaller::Socket, "casuser").await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     assert!(
         factors
             .active_bypass_code(&mfa_record(node, "casuser"))

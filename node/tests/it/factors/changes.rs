@@ -8,11 +8,11 @@ use castor_web::cookies::CookieJar;
 
 use super::{
     ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, enroll_totp, mfa_record, open_account_page,
-    start_cluster, start_cluster_with, submit_account_form,
+    start_cluster, submit_account_form,
 };
 use crate::util::cluster::TestNode;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
-use crate::util::{Browser, ClusterOptions};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 /// Returns a browser with a session of `casuser` that is `minutes` old and has these MFA
 /// attributes.
@@ -190,10 +190,9 @@ async fn last_factor_is_kept_if_a_service_requires_it() {
         "principalAttributeNameTrigger": "memberOf", "principalAttributeValueToMatch": "faculty"}}"#;
     let options = ClusterOptions {
         services: vec![bank],
-        documents: true,
         ..ClusterOptions::default()
     };
-    let cluster = start_cluster_with(options).await;
+    let cluster = TestCluster::start(1, options).await;
     let node = &cluster.nodes[0];
     for (user, is_removable) in [(CASUSER, true), (PROFESSOR, false)] {
         let mut phone = enroll_totp(node, user.0, "Phone").await;

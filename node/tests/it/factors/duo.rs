@@ -42,7 +42,6 @@ fn base_options(settings: Vec<(&'static str, &'static str)>) -> ClusterOptions {
     ClusterOptions {
         settings,
         services: SERVICES.into_iter().zip(40..).map(definition).collect(),
-        documents: true,
         ..ClusterOptions::default()
     }
 }
@@ -56,13 +55,6 @@ fn options_with_duo(duo: &MockDuo, extra: &[(&'static str, &'static str)]) -> Cl
 
 async fn start_nodes(size: usize, duo: &MockDuo, options: ClusterOptions) -> TestCluster {
     let cluster = TestCluster::start(size, options).await;
-    for node in &cluster.nodes {
-        node.documents
-            .as_ref()
-            .unwrap()
-            .wait_until_caught_up()
-            .await;
-    }
     duo.install_ca(&cluster);
     cluster
 }
@@ -421,7 +413,7 @@ async fn missing_attributes_do_not_bypass_duo() {
     );
     let duo = MockDuo::start().await;
     let options = ClusterOptions {
-        attribute_sources: vec![toml::from_str(&source).unwrap()],
+        attribute_sources: vec![source],
         ..options_with_duo(&duo, &[FAIL_OPEN, ("factors.demanded_of", "unit=it")])
     };
     let cluster = start_nodes(1, &duo, options).await;
@@ -443,7 +435,7 @@ async fn duo_only_service_is_denied_if_duo_is_not_configured() {
         "multifactorAuthenticationProviders": ["mfa-duo"], "failureMode": "OPEN",
         "principalAttributeNameTrigger": "mail", "principalAttributeValueToMatch": "^casuser@"}}"#,
     );
-    let cluster = super::start_cluster_with(options).await;
+    let cluster = TestCluster::start(1, options).await;
     let node = &cluster.nodes[0];
 
     let for_everybody = browser().get(&node.router, &login_path("open")).await;

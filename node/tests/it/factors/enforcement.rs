@@ -8,11 +8,13 @@ use castor_util::clock::Clock;
 use super::changes::browser_with_aged_session;
 use super::{
     ACCOUNT, CASUSER, PROFESSOR, TotpDevice, enroll_totp, mfa_record, open_account_page,
-    start_cluster_with, submit_code, submit_login_form, submit_password,
+    submit_code, submit_login_form, submit_password,
 };
 use crate::util::cas_fixture::between;
 use crate::util::sites::{browser, follow};
-use crate::util::{Browser, CasFixture, ClusterOptions, PgtCallback, TestNode, TestResponse};
+use crate::util::{
+    Browser, CasFixture, ClusterOptions, PgtCallback, TestCluster, TestNode, TestResponse,
+};
 
 const BANK: &str = "https://bank.example.edu/";
 const PORTAL: &str = "https://portal.example.edu/home";
@@ -40,12 +42,14 @@ const MAIL_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegister
 async fn start_fixture(overrides: &[(&'static str, &'static str)]) -> (CasFixture, TotpDevice) {
     let mut settings = overrides.to_vec();
     settings.push(("http.rest", "true"));
-    let cluster = start_cluster_with(ClusterOptions {
-        settings,
-        services: vec![BANK_DEFINITION, VAULT_DEFINITION, MAIL_DEFINITION],
-        documents: true,
-        ..ClusterOptions::default()
-    })
+    let cluster = TestCluster::start(
+        1,
+        ClusterOptions {
+            settings,
+            services: vec![BANK_DEFINITION, VAULT_DEFINITION, MAIL_DEFINITION],
+            ..ClusterOptions::default()
+        },
+    )
     .await;
     let callback = PgtCallback::start("200 OK").await;
     callback.install_ca(&cluster);
@@ -212,6 +216,8 @@ async fn proxy_tickets_are_issued_after_mfa_expires() {
     let node = &fixture.cluster.nodes[0];
     node.apply_settings(&[("factors.counts_for", "\"1s\"")])
         .await;
+    // The reload has reset the trust store.
+    fixture.callback.install_ca(&fixture.cluster);
     while fixture.browser.get(&node.router, LOGIN_BANK).await.status == 302 {}
     // The service may request its PGT after MFA has expired for the browser.
     let (late, _) = fixture.pgt("https://mail.example.edu/").await;
@@ -384,12 +390,14 @@ async fn unknown_trigger_attribute_requires_mfa() {
          answer_time = \"100ms\"\nquery = \"SELECT 1 WHERE 'x' = {{user}}\"",
         unresponsive.local_addr().unwrap()
     );
-    let cluster = start_cluster_with(ClusterOptions {
-        settings: vec![("factors.demanded_of", "unit=it"), ("http.rest", "true")],
-        attribute_sources: vec![toml::from_str(&source).unwrap()],
-        documents: true,
-        ..ClusterOptions::default()
-    })
+    let cluster = TestCluster::start(
+        1,
+        ClusterOptions {
+            settings: vec![("factors.demanded_of", "unit=it"), ("http.rest", "true")],
+            attribute_sources: vec![source],
+            ..ClusterOptions::default()
+        },
+    )
     .await;
     let node = &cluster.nodes[0];
     enroll_totp(node, CASUSER.0, "Phone").await;
@@ -528,7 +536,7 @@ async fn blocked_enrollment_shows_reason_and_help_link() {
 async fn recovery_code_login_gives_access_to_account_page() {
     let (fixture, _phone) = start_fixture(&[]).await;
     let node = &fixture.cluster.nodes[0];
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let code = castor_factors::recovery::RecoveryCode::new(&[7; 10]);
     let key = factors.recovery_key(&UserName::from_stored(CASUSER.0));
     let add = |record: &mut MfaRecord| {

@@ -92,7 +92,7 @@ async fn login_does_not_continue_after_the_factor_is_removed() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     let mut jane = enroll(node).await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let remove = |record: &mut MfaRecord| record.totp.pop().is_some();
     let user = UserName::from_stored(CASUSER.0);
     assert!(factors.update(&user, CASUSER.0, remove).await.unwrap());

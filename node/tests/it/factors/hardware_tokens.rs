@@ -11,6 +11,7 @@ use super::{
     CASUSER, PROFESSOR, enroll_totp, mfa_record, open_account_page, start_cluster, submit_code,
     submit_password,
 };
+use crate::util::THREE_VOTERS;
 use crate::util::cluster::TestNode;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
@@ -57,7 +58,7 @@ fn token_code(node: &TestNode, spec: &Value, offset_secs: i64) -> String {
 }
 
 async fn verify_code(node: &TestNode, user: &str, code: &str, attempt: &str) -> CodeVerification {
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     factors
         .verify_code(&mfa_record(node, user), code, attempt, CodePurpose::Login)
         .await
@@ -270,12 +271,12 @@ async fn code_is_single_use_across_token_owners() {
 
 #[tokio::test]
 async fn without_quorum_code_invalidates_itself_and_earlier_codes() {
-    let cluster = start_cluster(&[]).await;
+    let cluster = start_cluster(&[THREE_VOTERS]).await;
     let node = &cluster.nodes[0];
     assign_token(node, "T0001", "casuser").await;
     node.apply_settings(&[("factors.accept_without_quorum", "true")])
         .await;
-    node.lose_quorum().await;
+    cluster.lose_quorum().await;
     let token = token_spec(6, 30, "SHA-1");
     let (earlier, later) = (token_code(node, &token, 0), token_code(node, &token, 30));
     assert_eq!(
@@ -340,7 +341,7 @@ async fn previous_release_preserves_token_but_cannot_use_it() {
     let parsed: MfaRecord = serde_json::from_value(record_json).unwrap();
     assert!(parsed.is_protected());
     // The token's own document is listed neither as a user nor as an unreadable record.
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let (users, unreadable) = factors.list_records().unwrap();
     assert_eq!((users.len(), unreadable), (1, 0));
 }

@@ -6,9 +6,9 @@ use castor_api::refusals::RefusalList;
 use super::bypass_codes::request_bypass_code;
 use super::{
     CASUSER, PROFESSOR, enroll_totp, fail_login, mfa_record, open_account_page, start_cluster,
-    start_cluster_with,
 };
 use crate::util::ClusterOptions;
+use crate::util::TestCluster;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
 
@@ -216,12 +216,14 @@ async fn user_with_missing_attributes_is_treated_as_administrator() {
          answer_time = \"100ms\"\nquery = \"SELECT 1 WHERE 'x' = {{user}}\"",
         unresponsive.local_addr().unwrap()
     );
-    let cluster = start_cluster_with(ClusterOptions {
-        settings: vec![("console.admins", "unit=it")],
-        attribute_sources: vec![toml::from_str(&source).unwrap()],
-        documents: true,
-        ..ClusterOptions::default()
-    })
+    let cluster = TestCluster::start(
+        1,
+        ClusterOptions {
+            settings: vec![("console.admins", "unit=it")],
+            attribute_sources: vec![source],
+            ..ClusterOptions::default()
+        },
+    )
     .await;
     let node = &cluster.nodes[0];
     open_account_page(node, PROFESSOR, None).await;

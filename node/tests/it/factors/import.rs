@@ -56,7 +56,7 @@ async fn import_does_not_restore_reset_factors() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     import(node, AdminCaller::Socket, false, &["jane"]).await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     factors
         .reset(&UserName::from_stored("jane"), "ada", false, None)
         .await

@@ -9,8 +9,8 @@ use std::iter;
 use key::{Signer, SoftAuthenticator};
 
 use super::{
-    ACCOUNT, CASUSER, PUBLIC_URL, enroll_totp, mfa_record, open_account_page, start_cluster_with,
-    submit_account_form, submit_login_form, submit_password,
+    ACCOUNT, CASUSER, PUBLIC_URL, enroll_totp, mfa_record, open_account_page, submit_account_form,
+    submit_login_form, submit_password,
 };
 use crate::util::cas_fixture::between;
 use crate::util::cluster::TestNode;
@@ -21,10 +21,9 @@ async fn start_cluster(services: Vec<&'static str>) -> TestCluster {
     let options = ClusterOptions {
         settings: vec![PUBLIC_URL, ("factors.key_host", "example.edu")],
         services,
-        documents: true,
         ..ClusterOptions::default()
     };
-    start_cluster_with(options).await
+    TestCluster::start(1, options).await
 }
 
 /// Returns an unregistered key whose credential id is derived from `number`.

@@ -260,8 +260,8 @@ async fn shutdown_waits_until_delivery_is_audited() {
     let cluster = start_with_smtp(server.port).await;
     let node = &cluster.nodes[0];
     reset_mfa(node, AdminCaller::Socket, "casuser").await;
-    let factors = node.sso.factors.as_ref().unwrap();
-    factors.drain_mail(Duration::from_secs(3)).await;
+    let factors = &node.sso.factors;
+    factors.mail().drain(Duration::from_secs(3)).await;
     let events = mail_events(&cluster);
     assert!(
         events.len() == 1 && events[0].0 == "MFA_MAIL_FAILED",

@@ -42,18 +42,9 @@ const PUBLIC_URL: (&str, &str) = ("http.public_url", "https://sso.example.edu/ca
 async fn start_cluster(settings: &[(&'static str, &'static str)]) -> TestCluster {
     let options = ClusterOptions {
         settings: settings.to_vec(),
-        documents: true,
         ..ClusterOptions::default()
     };
-    start_cluster_with(options).await
-}
-
-/// Starts one node and waits until its documents are in sync.
-async fn start_cluster_with(options: ClusterOptions) -> TestCluster {
-    let cluster = TestCluster::start(1, options).await;
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    documents.wait_until_caught_up().await;
-    cluster
+    TestCluster::start(1, options).await
 }
 
 /// A simulated TOTP authenticator. Each code is valid once, and two consecutive codes are valid at
@@ -81,7 +72,7 @@ impl TotpDevice {
 
 /// Adds a TOTP authenticator directly to the user's MFA record.
 pub(crate) async fn enroll_totp(node: &TestNode, user: &str, name: &str) -> TotpDevice {
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let secret = TotpSecret::new(&node.sso.rng.bytes());
     let authenticator = factors.new_totp(name, WallMs::ZERO, &secret);
     let add = |record: &mut MfaRecord| record.add_totp(authenticator.clone()).is_ok();
@@ -112,7 +103,7 @@ pub(crate) async fn fail_login(node: &TestNode, name: &str) {
 
 /// Waits for the background task of a login, after which the user's factors follow a rename.
 pub(crate) async fn wait_until_bound(node: &TestNode, user: &str) {
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let is_bound = || factors.is_bound(&UserName::from_stored(user), &mfa_record(node, user).owner);
     crate::util::cluster::wait_until("the record is indexed by account id", is_bound).await;
 }
@@ -120,8 +111,6 @@ pub(crate) async fn wait_until_bound(node: &TestNode, user: &str) {
 pub(crate) fn mfa_record(node: &TestNode, user: &str) -> MfaRecord {
     node.sso
         .factors
-        .as_ref()
-        .unwrap()
         .load_record(&UserName::from_stored(user))
         .unwrap()
 }

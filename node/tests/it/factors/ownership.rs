@@ -15,7 +15,7 @@ use super::keys::{confirm_registration, new_key, webauthn_options};
 use super::resets::reset_mfa;
 use super::{
     ACCOUNT, PUBLIC_URL, TotpDevice, enroll_totp, mfa_record, open_account_page,
-    start_cluster_with, submit_account_form, submit_code, submit_login_form, submit_password,
+    submit_account_form, submit_code, submit_login_form, submit_password,
 };
 use crate::util::cas_fixture::between;
 use crate::util::cluster::{TestCluster, TestNode, wait_until};
@@ -123,11 +123,10 @@ async fn start_cluster(
     directory.set(entries);
     let options = ClusterOptions {
         settings: vec![PUBLIC_URL, ("factors.key_host", "example.edu")],
-        documents: true,
         authenticators: vec![Arc::clone(&directory) as _],
         ..ClusterOptions::default()
     };
-    (start_cluster_with(options).await, directory)
+    (TestCluster::start(1, options).await, directory)
 }
 
 /// Enrolls TOTP, logs in with it, and waits until the record is bound to the account id.
@@ -204,7 +203,7 @@ async fn security_key_follows_renamed_user() {
     )
     .await;
     assert!(page.body.contains("Blue is registered"), "{}", page.body);
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     wait_until("the record has an owner", || {
         factors.is_bound(&UserName::from_stored("doe"), "campus:1")
     })
@@ -378,7 +377,7 @@ async fn cleanup_removes_consents_of_deprovisioned_users_without_mfa() {
     let (cluster, directory) =
         start_cluster(&[("eve", "3"), ("smith", "1"), ("reused", "9")]).await;
     let node = &cluster.nodes[0];
-    let consents = node.sso.consents.as_ref().unwrap();
+    let consents = &node.sso.consents;
     let accounts = [
         ("eve", AccountId::new("campus", "3")),
         ("elsewhere", AccountId::new("staff", "5")),
@@ -443,11 +442,10 @@ async fn openldap_distinguishes_rename_from_name_reuse() {
     let slapd = Slapd::start().await;
     slapd.add("doe");
     let options = ClusterOptions {
-        documents: true,
         authenticators: vec![slapd.authenticator()],
         ..ClusterOptions::default()
     };
-    let cluster = start_cluster_with(options).await;
+    let cluster = TestCluster::start(1, options).await;
     let node = &cluster.nodes[0];
     let mut phone = enroll_and_log_in(node, "doe").await;
     slapd.rename("doe", "smith");

@@ -13,8 +13,8 @@ use super::keys::{confirm_registration, new_key, webauthn_options};
 use super::ownership::MockDirectory;
 use super::resets::reset_mfa;
 use super::{
-    ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, mfa_record, open_account_page, start_cluster_with,
-    submit_account_form, submit_login_form, submit_password,
+    ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, mfa_record, open_account_page, submit_account_form,
+    submit_login_form, submit_password,
 };
 use crate::util::cas_fixture::between;
 use crate::util::cluster::{TestNode, wait_until};
@@ -36,28 +36,32 @@ const SERVICES: [&str; 2] = [
 ];
 const UNKNOWN_PASSKEY: &str = "This passkey does not work here";
 
-async fn start_cluster_allowing(allowed: &'static str) -> (TestCluster, Arc<MockDirectory>) {
+pub(super) async fn start_cluster_allowing(
+    allowed: &'static str,
+    settings: &[(&'static str, &'static str)],
+) -> (TestCluster, Arc<MockDirectory>) {
     let directory = Arc::new(MockDirectory::default());
-    let options = ClusterOptions {
+    let mut options = ClusterOptions {
         settings: vec![
             PUBLIC_URL,
             ("factors.key_host", "example.edu"),
             ("authn.throttle.user_failures", "50"),
         ],
         services: SERVICES.to_vec(),
-        documents: true,
         authenticators: vec![Arc::clone(&directory) as _],
         ..ClusterOptions::default()
     };
-    let cluster = start_cluster_with(options).await;
+    options.settings.extend(settings);
+
+    let cluster = TestCluster::start(1, options).await;
     cluster.nodes[0]
         .apply_settings(&[("passkeys.allowed", allowed)])
         .await;
     (cluster, directory)
 }
 
-pub(super) async fn start_cluster() -> (TestCluster, Arc<MockDirectory>) {
-    start_cluster_allowing(r#"["*"]"#).await
+async fn start_cluster() -> (TestCluster, Arc<MockDirectory>) {
+    start_cluster_allowing(r#"["*"]"#, &[]).await
 }
 
 /// Registers a key with a PIN on the account page, as a passkey or as a second factor.
@@ -173,7 +177,7 @@ async fn passkey_satisfies_password_and_mfa() {
 
 #[tokio::test]
 async fn passkeys_add_at_most_one_kilobyte_to_login_page() {
-    let (cluster, _) = start_cluster_allowing("[]").await;
+    let (cluster, _) = start_cluster_allowing("[]", &[]).await;
     let node = &cluster.nodes[0];
     let disabled = browser().get(&node.router, LOGIN).await.body;
     assert!(
@@ -353,10 +357,7 @@ async fn thousand_disabled_or_reassigned_accounts_are_rejected() {
     let (cluster, directory) = start_cluster().await;
     let node = &cluster.nodes[0];
     let mut key = register_passkey(node, CASUSER, 1).await;
-    let (factors, template) = (
-        node.sso.factors.as_ref().unwrap(),
-        mfa_record(node, "casuser"),
-    );
+    let (factors, template) = (&node.sso.factors, mfa_record(node, "casuser"));
     for number in 0..1000_u128 {
         let name: &str = format!("person{number}").leak();
         let populate = |record: &mut MfaRecord| {
@@ -382,10 +383,7 @@ async fn duplicate_user_handle_is_rejected() {
     let (cluster, _) = start_cluster().await;
     let node = &cluster.nodes[0];
     let key = register_passkey(node, CASUSER, 1).await;
-    let (factors, template) = (
-        node.sso.factors.as_ref().unwrap(),
-        mfa_record(node, "casuser"),
-    );
+    let (factors, template) = (&node.sso.factors, mfa_record(node, "casuser"));
     let copy = |record: &mut MfaRecord| {
         record.handle.clone_from(&template.handle);
         record.keys.clone_from(&template.keys);

@@ -9,8 +9,8 @@ use tokio::net::TcpListener;
 
 use super::changes::browser_with_session;
 use super::{
-    ACCOUNT, CASUSER, PUBLIC_URL, enroll_totp, open_account_page, start_cluster_with, submit_code,
-    submit_login_form, submit_password, wait_until_bound,
+    ACCOUNT, CASUSER, PUBLIC_URL, enroll_totp, open_account_page, submit_code, submit_login_form,
+    submit_password, wait_until_bound,
 };
 use crate::util::cluster::{TestNode, wait_until};
 use crate::util::duo::MockDuo;
@@ -18,7 +18,7 @@ use crate::util::ldap_relay::LdapRelay;
 use crate::util::mail_server::MockSmtpServer;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
 use crate::util::slapd::{PASSWORD, Slapd};
-use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
+use crate::util::{Browser, ClusterOptions, THREE_VOTERS, TestCluster, TestResponse};
 
 const FORM: &str = "/cas/account/password";
 const ADA: (&str, &str) = ("ada", PASSWORD);
@@ -48,26 +48,28 @@ impl Fixture {
         slapd.url = url;
         let smtp = MockSmtpServer::start(MailSecurity::Plain, &[]).await;
         let handler = source.name();
-        let cluster = start_cluster_with(ClusterOptions {
-            settings: [
-                PUBLIC_URL,
-                ("mail.from", "noreply@example.edu"),
-                (
-                    "mail.server",
-                    format!("smtp://127.0.0.1:{}", smtp.port).leak(),
-                ),
-                ("web.help.password", HELP),
-                ("authn.throttle.user_failures", "2"),
-                ("console.help_desk", "jdoe7"),
-                ("console.admins", "professor"),
-            ]
-            .into_iter()
-            .chain(settings)
-            .collect(),
-            authenticators: vec![source],
-            documents: true,
-            ..ClusterOptions::default()
-        })
+        let cluster = TestCluster::start(
+            1,
+            ClusterOptions {
+                settings: [
+                    PUBLIC_URL,
+                    ("mail.from", "noreply@example.edu"),
+                    (
+                        "mail.server",
+                        format!("smtp://127.0.0.1:{}", smtp.port).leak(),
+                    ),
+                    ("web.help.password", HELP),
+                    ("authn.throttle.user_failures", "2"),
+                    ("console.help_desk", "jdoe7"),
+                    ("console.admins", "professor"),
+                ]
+                .into_iter()
+                .chain(settings)
+                .collect(),
+                authenticators: vec![source],
+                ..ClusterOptions::default()
+            },
+        )
         .await;
         Self {
             cluster,
@@ -296,14 +298,14 @@ async fn directory_outage_changes_and_ends_nothing() {
 
 #[tokio::test]
 async fn change_needs_neither_quorum_nor_mail_server() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::start_with(vec![THREE_VOTERS]).await;
     let (mut ada, form) = fixture.open_form().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     fixture.node().reconfigure(|config| {
         config.mail.server.as_mut().unwrap().address.port = silent.local_addr().unwrap().port();
         config.mail.timeout.0 = std::time::Duration::from_secs(3_600);
     });
-    fixture.node().lose_quorum().await;
+    fixture.cluster.lose_quorum().await;
     let page = fixture.submit(&mut ada, &form, PASSWORD, false).await;
     assert!(page.body.contains("Your password is changed."), "{page:?}");
 }

@@ -36,7 +36,7 @@ async fn add_security_key(node: &TestNode) -> WebauthnCredential {
         record.keys.push(key.clone());
         true
     };
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     factors
         .update(&UserName::from_stored("casuser"), "casuser", add)
         .await
@@ -78,7 +78,7 @@ async fn sign_count_is_stored_periodically_and_never_decreases() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     let mut presented = add_security_key(node).await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     for (count, expected) in [(5, 4), (14, 14), (3, 14), (23, 14), (24, 24)] {
         presented.sign_count = count;
         factors
@@ -105,7 +105,7 @@ async fn password_change_removes_trusted_browsers() {
         record.trust_browser(trusted.clone(), WallMs::from_millis(1));
         true
     };
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     factors
         .update(&UserName::from_stored("casuser"), "casuser", remember)
         .await

@@ -13,7 +13,7 @@ use crate::util::cas_fixture::between;
 use crate::util::cluster::TestNode;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, hidden_field, open_as};
-use crate::util::{Browser, TestCluster, TestResponse};
+use crate::util::{Browser, THREE_VOTERS, TestCluster, TestResponse};
 
 const ACCOUNT: &str = "/cas/account";
 /// Has the format of a bypass code or a recovery code.
@@ -58,8 +58,8 @@ fn invalid_field(page: &TestResponse) -> Option<&str> {
 
 #[tokio::test]
 async fn unverifiable_code_is_not_reported_as_wrong() {
-    let cluster =
-        start_cluster(&[("factors.voters", "n1,n2,n3"), ("factors.demanded_of", "*")]).await;
+    let cluster = start_cluster(&[THREE_VOTERS, ("factors.demanded_of", "*")]).await;
+    cluster.lose_quorum().await;
     let node = &cluster.nodes[0];
     let mut jane = browser();
     let (setup, login) = submit_password(&mut jane, node, ACCOUNT, CASUSER).await;
@@ -81,7 +81,7 @@ async fn error_is_shown_at_the_submitted_field() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     enroll_totp(node, "casuser", "Phone").await;
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let code = castor_factors::recovery::RecoveryCode::new(&[7; 10]);
     let hash = code.hash(&factors.recovery_key(&UserName::from_stored("casuser")));
     let add = |record: &mut MfaRecord| {

@@ -91,7 +91,7 @@ async fn password_alone_cannot_enroll_after_reset() {
     enroll_totp(node, "casuser", "Lost").await;
     reset_mfa(node, AdminCaller::Socket, "casuser").await;
     // Let the bypass code expire unused.
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     let expire = |record: &mut MfaRecord| {
         let bypass_code = record.enrollment_code.as_mut().unwrap();
         bypass_code.until = bypass_code.until - (ENROLLMENT_CODE_LIFETIME_MS + 1);

@@ -1,7 +1,8 @@
 //! Tests that a service's theme applies to every page of its login.
 
-use super::{CASUSER, enroll_totp, start_cluster_with, submit_code, submit_password};
+use super::{CASUSER, enroll_totp, submit_code, submit_password};
 use crate::util::ClusterOptions;
+use crate::util::TestCluster;
 use crate::util::sites::browser;
 
 const THEMED_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 5801, "name": "Cases",
@@ -11,12 +12,14 @@ const LOGIN: &str =
 
 #[tokio::test]
 async fn service_theme_applies_only_to_its_login_pages() {
-    let cluster = start_cluster_with(ClusterOptions {
-        settings: vec![("web.themes", "{ law = { title = 'School of Law' } }")],
-        services: vec![THEMED_SERVICE],
-        documents: true,
-        ..ClusterOptions::default()
-    })
+    let cluster = TestCluster::start(
+        1,
+        ClusterOptions {
+            settings: vec![("web.themes", "{ law = { title = 'School of Law' } }")],
+            services: vec![THEMED_SERVICE],
+            ..ClusterOptions::default()
+        },
+    )
     .await;
     let node = &cluster.nodes[0];
     let mut phone = enroll_totp(node, "casuser", "Phone").await;

@@ -4,21 +4,24 @@ use castor_sso::factors::CodeVerification;
 
 use super::brute_force::{WRONG_CODE, clear_throttle, verify_code};
 use super::{CASUSER, enroll_totp, passkeys, start_cluster, submit_code, submit_password};
+use crate::util::THREE_VOTERS;
 use crate::util::sites::browser;
 
 const LOGIN: &str = "/cas/login";
 
 #[tokio::test]
 async fn code_needs_opt_in_works_once_and_is_audited() {
-    let cluster = start_cluster(&[("factors.demanded_of", "*")]).await;
+    let cluster = start_cluster(&[THREE_VOTERS, ("factors.demanded_of", "*")]).await;
     let node = &cluster.nodes[0];
-    let code = enroll_totp(node, "casuser", "Phone").await.next_code();
-    node.lose_quorum().await;
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
+    cluster.lose_quorum().await;
     assert_eq!(
-        verify_code(node, &code).await,
+        verify_code(node, &phone.next_code()).await,
         CodeVerification::Unavailable
     );
 
+    // This node has voted on the undecided code, so the user needs the next one.
+    let code = phone.next_code();
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
     let mut user = browser();
     let (page, login) = submit_password(&mut user, node, LOGIN, CASUSER).await;
@@ -35,11 +38,11 @@ async fn code_needs_opt_in_works_once_and_is_audited() {
 
 #[tokio::test]
 async fn node_allows_ten_guesses_per_user() {
-    let cluster = start_cluster(&[]).await;
+    let cluster = start_cluster(&[THREE_VOTERS]).await;
     let node = &cluster.nodes[0];
     let code = enroll_totp(node, "casuser", "Phone").await.next_code();
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
-    node.lose_quorum().await;
+    cluster.lose_quorum().await;
     for _ in 0..10 {
         assert_eq!(
             verify_code(node, WRONG_CODE).await,
@@ -55,10 +58,10 @@ async fn node_allows_ten_guesses_per_user() {
 
 #[tokio::test]
 async fn passkey_needs_opt_in() {
-    let (cluster, _) = passkeys::start_cluster().await;
+    let (cluster, _) = passkeys::start_cluster_allowing(r#"["*"]"#, &[THREE_VOTERS]).await;
     let node = &cluster.nodes[0];
     let key = passkeys::register_passkey(node, CASUSER, 1).await;
-    node.lose_quorum().await;
+    cluster.lose_quorum().await;
     let refused = passkeys::log_in_with_passkey(&mut browser(), node, LOGIN, &key).await;
     assert!(refused.tgc().is_none(), "{refused:?}");
 

@@ -27,11 +27,10 @@ fn read_setting(documents: &Documents, key: &str) -> Option<String> {
 #[tokio::test]
 async fn restore_deletes_only_in_exact_mode() {
     let options = ClusterOptions {
-        documents: true,
         ..ClusterOptions::default()
     };
     let cluster = TestCluster::start(1, options).await;
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
+    let documents = &cluster.nodes[0].documents;
     store_setting(documents, "web.title", Some("\"Then\"")).await;
     store_setting(documents, "tickets.tgt.idle", Some("\"1h\"")).await;
     store_setting(documents, "tickets.tgt.idle", None).await;
@@ -58,14 +57,12 @@ async fn restore_deletes_only_in_exact_mode() {
 async fn restored_versions_do_not_conflict() {
     let start = || {
         let options = ClusterOptions {
-            documents: true,
             ..ClusterOptions::default()
         };
         TestCluster::start(1, options)
     };
     let (source, target) = (start().await, start().await);
-    let [source, target] =
-        [&source, &target].map(|cluster| cluster.nodes[0].documents.as_ref().unwrap());
+    let [source, target] = [&source, &target].map(|cluster| &cluster.nodes[0].documents);
     let id = DocumentId::new(SETTING, "web.title");
     for title in ["\"One\"", "\"Two\"", "\"Three\""] {
         store_setting(source, "web.title", Some(title)).await;
@@ -94,11 +91,10 @@ async fn restored_versions_do_not_conflict() {
 #[tokio::test]
 async fn restore_does_not_change_mfa_records() {
     let options = ClusterOptions {
-        documents: true,
         ..ClusterOptions::default()
     };
     let cluster = TestCluster::start(1, options).await;
-    let documents = cluster.nodes[0].documents.as_ref().unwrap();
+    let documents = &cluster.nodes[0].documents;
     let store_record = async |key: &str, lockout: u32| {
         let record = MfaRecord {
             lockout,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::util::{Browser, TestCluster};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
@@ -12,7 +12,11 @@ fn validation_path(ticket: &str) -> String {
 
 #[tokio::test]
 async fn any_node_serves_any_step() {
-    let cluster = TestCluster::three_nodes().await;
+    let options = ClusterOptions {
+        quic: true,
+        ..ClusterOptions::default()
+    };
+    let cluster = TestCluster::start(3, options).await;
     let [a, b, c] = cluster.nodes.as_slice() else {
         panic!("three nodes")
     };

@@ -3,21 +3,16 @@
 use std::time::Duration;
 
 use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
-use castor_proto::ids::NodeName;
-use castor_proto::voters::VoterSet;
 
-use crate::util::{ClusterOptions, TestCluster};
+use crate::util::{ClusterOptions, THREE_VOTERS, TestCluster};
 
 /// Shorter than a real TOTP step, so that newly started nodes can vote soon.
 const STEP_MS: u64 = 2_000;
 
 async fn start_cluster() -> TestCluster {
     let options = ClusterOptions {
+        settings: vec![THREE_VOTERS],
         tune: Some(|config| {
-            config.voters = ["n1", "n2", "n3"]
-                .map(|n| NodeName::parse(n).unwrap())
-                .into_iter()
-                .collect();
             config.first_start = false;
             config.step_ms = STEP_MS;
             config.tolerance_ms = 500;
@@ -90,7 +85,11 @@ async fn concurrent_claims_have_exactly_one_winner() {
 #[tokio::test]
 async fn claim_is_undecided_without_voters() {
     let options = ClusterOptions {
-        tune: Some(|config| config.voters = VoterSet::default()),
+        // A node that advertises no address would be its own voter.
+        settings: vec![
+            ("factors.voters", ""),
+            ("cluster.advertise", "127.0.0.1:8445"),
+        ],
         ..ClusterOptions::default()
     };
     let cluster = TestCluster::start(1, options).await;

@@ -1,7 +1,5 @@
 //! Tests the removal of a permanently failed node.
 
-use castor_replication::driver::NetEvent;
-use castor_replication::engine::GossipMember;
 use serde_json::Value;
 
 use crate::util::TestCluster;
@@ -24,39 +22,10 @@ async fn has_peer(cluster: &TestCluster, index: usize, peer_index: usize) -> boo
     status.peers.iter().any(|peer| peer.node == *name)
 }
 
-/// Starts three nodes, disconnects the last, and reports it as dead to the others.
-async fn start_with_dead_node() -> TestCluster {
-    let cluster = TestCluster::three_nodes().await;
-    let failed = cluster.nodes[2].member.clone();
-    cluster.net.leave(&failed);
-    for node in 0..2 {
-        let alive = GossipMember {
-            member: cluster.nodes[1 - node].member.clone(),
-            alive: true,
-            clock: None,
-            zone: None,
-            wire: None,
-            upgrade: Default::default(),
-            has_journal: false,
-        };
-        let dead = GossipMember {
-            member: failed.clone(),
-            alive: false,
-            clock: None,
-            zone: None,
-            wire: None,
-            upgrade: Default::default(),
-            has_journal: false,
-        };
-        let gossip = NetEvent::Gossip(vec![alive, dead]);
-        cluster.nodes[node].inject.send(gossip).await.unwrap();
-    }
-    cluster
-}
-
 #[tokio::test]
 async fn removal_of_dead_node_propagates_and_is_audited() {
-    let cluster = start_with_dead_node().await;
+    let cluster = TestCluster::three_nodes().await;
+    cluster.net.leave(&cluster.nodes[2].member);
     let try_remove =
         async || Some(remove_member(&cluster, 0, "node=n3").await).filter(|(code, _)| *code != 409);
     let (code, response) = eventually("the node is detected as dead", try_remove).await;

@@ -53,7 +53,11 @@ async fn refused_ticket_is_found_by_user_on_validating_node() {
         )
         .await;
 
-    assert_eq!(search_refusals(&cluster, 1, "").await, []);
+    cluster.audit_events(2);
+    let from_peer = search_refusals(&cluster, 1, "").await;
+    let nodes: Vec<&str> = from_peer.iter().map(|refusal| &*refusal.node).collect();
+    assert_eq!(nodes, ["n3"; 3]);
+
     let refusals = search_refusals(&cluster, 2, "user=CASUSER&since=600").await;
     let actual: Vec<_> = refusals
         .iter()

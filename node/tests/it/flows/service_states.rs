@@ -86,7 +86,7 @@ async fn unready_node_returns_503_except_for_assets() {
         tune: Some(|engine| engine.bootstrap_wait = 3_600_000_000),
         ..ClusterOptions::default()
     };
-    let cluster = TestCluster::spawn(1, options);
+    let cluster = TestCluster::start_first_node(options).await;
     let router = &cluster.nodes[0].router;
     for path in [
         "/cas",

@@ -1,7 +1,5 @@
 //! Tests changes of cluster settings at runtime.
 
-use castor_replication::engine::EngineTuning;
-
 use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/";
@@ -58,14 +56,6 @@ async fn new_session_limit_includes_existing_sessions() {
     assert!(first.log_in(&node.router, PORTAL).await.ticket().is_some());
     node.apply_settings(&[("tickets.max_sessions_per_user", "1")])
         .await;
-    let tuning = EngineTuning {
-        expected_nodes: 0,
-
-        max_entries: 1_000,
-        logout_on_expiry: false,
-        max_lifetime_ms: 0,
-    };
-    node.handle.tune(tuning);
     let started_at = node.handle.now();
     let clock_advanced = || node.handle.now() > started_at + 1;
     cluster

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketKind};
-use castor_replication::driver::NetEvent;
-use castor_replication::engine::{GossipMember, NewReusableTicket, NewSingleUseTicket};
+use castor_replication::engine::{NewReusableTicket, NewSingleUseTicket};
 use castor_web::form;
 
 use crate::util::logout_receiver::{LogoutReceiver, element_text, request_id};
@@ -259,21 +258,7 @@ async fn peer_takes_over_when_logout_owner_dies() {
     cluster
         .wait_until("the first attempt", || app.requests().len() == 1)
         .await;
-    let failed = cluster.nodes[0].member.clone();
-    cluster.net.leave(&failed);
-    for (node, other) in [(1, 2), (2, 1)] {
-        let alive = GossipMember {
-            member: cluster.nodes[other].member.clone(),
-            alive: true,
-            clock: None,
-            zone: None,
-            wire: None,
-            upgrade: Default::default(),
-            has_journal: false,
-        };
-        let gossip = NetEvent::Gossip(vec![alive]);
-        cluster.nodes[node].inject.send(gossip).await.unwrap();
-    }
+    cluster.net.leave(&cluster.nodes[0].member);
     cluster
         .wait_until("a surviving node notifies the service", || {
             app.requests().len() == 2

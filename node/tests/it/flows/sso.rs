@@ -180,7 +180,7 @@ async fn attribute_of_the_user_limits_the_session() {
     std::fs::write(&file, attributes).unwrap();
     let source = format!("name = \"limits\"\nfile = \"{}\"", file.display());
     let options = ClusterOptions {
-        attribute_sources: vec![toml::from_str(&source).unwrap()],
+        attribute_sources: vec![source],
         ..ClusterOptions::default()
     };
     let cluster = TestCluster::start(1, options).await;

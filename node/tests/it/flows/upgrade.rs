@@ -1,12 +1,11 @@
 //! Tests finishing a rolling upgrade.
 
 use castor_proto::version::CURRENT;
-use castor_replication::driver::NetEvent;
-use castor_replication::engine::{GossipMember, UpgradeState};
+use castor_replication::engine::UpgradeState;
 use serde_json::Value;
 
-use crate::util::TestCluster;
 use crate::util::operators::AdminCaller;
+use crate::util::{ClusterOptions, TestCluster};
 
 /// Asks the first node to finish the upgrade. Returns the previous upgrade state, and the status
 /// and body of the response.
@@ -23,40 +22,30 @@ async fn finish_upgrade(cluster: &TestCluster) -> (String, u16, Value) {
     (state, code, serde_json::from_str(&response).unwrap())
 }
 
-/// Reports the wire versions of its peers to the first node.
-async fn gossip_wire_versions(cluster: &TestCluster, wire: [u16; 2]) {
-    let others = cluster.nodes[1..].iter().zip(wire);
-    let others = others.map(|(node, wire)| GossipMember {
-        member: node.member.clone(),
-        alive: true,
-        clock: None,
-        zone: None,
-        wire: Some(wire),
-        upgrade: UpgradeState::Open,
-        has_journal: false,
-    });
-    let gossip = NetEvent::Gossip(others.collect());
-    cluster.nodes[0].inject.send(gossip).await.unwrap();
-    let store = cluster.nodes[0].handle.store();
-    cluster
-        .wait_until("the node has processed the gossip", || {
-            store.upgrade() != UpgradeState::None
-        })
-        .await;
-}
-
 #[tokio::test]
 async fn upgrade_finishes_only_when_all_nodes_are_upgraded() {
-    let cluster = TestCluster::three_nodes().await;
-    let newest = CURRENT.number();
-    gossip_wire_versions(&cluster, [newest, newest - 1]).await;
+    let mut cluster = TestCluster::start(2, ClusterOptions::default()).await;
+    let older = (CURRENT.number() - 1).to_string();
+    cluster.add_node(&[("cluster.wire_max", &older)]).await;
+    let is_open = || cluster.nodes[0].handle.store().upgrade() == UpgradeState::Open;
+    cluster
+        .wait_until("the older node has joined", is_open)
+        .await;
+
     let (state, code, response) = finish_upgrade(&cluster).await;
     assert_eq!((state.as_str(), code), ("open", 409), "{response}");
     assert!(
         response["error"].as_str().unwrap().contains("n3"),
         "{response}"
     );
-    gossip_wire_versions(&cluster, [newest, newest]).await;
+
+    let mut outdated = cluster.nodes.pop().unwrap();
+    cluster.net.leave(&outdated.member);
+    outdated.wait_for_exit().await.unwrap_err();
+    drop(outdated);
+    cluster.add_node(&[]).await;
+    cluster.wait_until_formed().await;
+
     let (_, code, response) = finish_upgrade(&cluster).await;
     assert_eq!((code, &response["upgrade"]), (200, &"finished".into()));
     let (state, ..) = finish_upgrade(&cluster).await;

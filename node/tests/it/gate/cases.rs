@@ -260,7 +260,7 @@ async fn edit_keeps_tokens_and_disabled_client_is_refused() {
 
     // The revocation must be stored in a document to survive a restart.
     let has_revocation = |node: &TestNode| {
-        let versions = node.documents.as_ref().unwrap().versions().read();
+        let versions = node.documents.versions().read();
         versions
             .by_kind(GENERATIONS)
             .any(|version| version.content().unwrap().contains("\"300\""))

@@ -4,9 +4,7 @@
 use std::cell::Cell;
 
 use castor_cluster::documents::saml_key::SigningKeyState;
-use castor_cluster::documents::{
-    DocumentChange, OIDC_KEY, Precondition, SAML_KEY, SERVICE, oidc_key,
-};
+use castor_cluster::documents::{OIDC_KEY, SAML_KEY, SERVICE, oidc_key};
 use castor_config::Config;
 use castor_documents::DocumentId;
 use castor_outbound::OutboundTrust;
@@ -162,7 +160,6 @@ impl GateFixture {
             PgtCallback::start("200 OK").await,
             tempfile::tempdir().unwrap(),
         );
-        options.quic = true;
         options.settings.extend(duo.settings());
         options.settings.extend([
             ("http.rest", "true"),
@@ -330,19 +327,13 @@ impl GateFixture {
     }
 
     async fn store(&self, id: DocumentId, content: Option<String>) {
-        let change = DocumentChange {
-            id,
-            content,
-            precondition: Precondition::Any,
-        };
         let node = &self.nodes()[0];
         // A node is briefly not ready after the test has blocked the thread that they share.
         wait_until("the node is ready", || {
             node.handle.readiness() == Readiness::Ready
         })
         .await;
-        let documents = node.documents.as_ref().unwrap();
-        documents.commit(vec![change], "ada").await.unwrap();
+        self.upstream.cluster.store_document(id, content).await;
     }
 
     /// Counts the occurrences of `text` in the audit logs of all nodes.

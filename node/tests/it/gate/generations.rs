@@ -135,7 +135,7 @@ async fn enabling_revokes_tokens_issued_while_disabled() {
     fixture.save_service(&proxy).await;
     assert!(is_revoked_everywhere(&fixture, &proxy, issued_at));
 
-    let documents = fixture.nodes()[0].documents.as_ref().unwrap();
+    let documents = &fixture.nodes()[0].documents;
     let id = DocumentId::new(SERVICE, proxy["id"].to_string());
     let until = documents
         .versions()
@@ -160,7 +160,7 @@ async fn moving_a_definition_into_a_file_revokes_nothing() {
         content: None,
         precondition: Precondition::Any,
     };
-    let documents = node.documents.as_ref().unwrap();
+    let documents = &node.documents;
     let saved = documents.commit(vec![delete], "ada").await.unwrap();
     assert_eq!(saved.versions[0].revokes_until(), None);
 }
@@ -176,7 +176,7 @@ async fn restore_ignores_revocations_in_backup() {
         versions: vec![deleted.with_revocation(TicketTime::MAX).unwrap()],
         ..DocumentRestore::default()
     };
-    let documents = node.documents.as_ref().unwrap();
+    let documents = &node.documents;
     documents.restore(restore, "ada").await.unwrap();
     assert_eq!(list_revocations(&documents.versions().read()).count(), 0);
 }

@@ -57,13 +57,9 @@ pub(super) async fn start(
         ]
         .concat(),
         services: vec![VAULT, LIBRARY, WIKI],
-        documents: size == 1,
         ..ClusterOptions::default()
     };
     let cluster = TestCluster::start(size, options).await;
-    if let Some(documents) = &cluster.nodes[0].documents {
-        documents.wait_until_caught_up().await;
-    }
     hook.install_ca(&cluster);
     (cluster, hook)
 }
@@ -510,7 +506,7 @@ async fn factor_removed_during_interrupt_is_not_accepted() {
         record.totp.clear();
         true
     };
-    let factors = node.sso.factors.as_ref().unwrap();
+    let factors = &node.sso.factors;
     assert!(
         factors
             .update(&UserName::from_stored("casuser"), "casuser", remove)
@@ -530,7 +526,7 @@ async fn factor_removed_during_interrupt_is_not_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn factor_removed_during_hook_call_is_not_accepted() {
     let (cluster, hook) = start(1, &[]).await;
-    let factors = cluster.nodes[0].sso.factors.clone().unwrap();
+    let factors = cluster.nodes[0].sso.factors.clone();
     hook.set_handler(move |_| {
         let user = UserName::from_stored("casuser");
         let removed = factors.update(&user, "casuser", |record: &mut MfaRecord| {

@@ -526,7 +526,7 @@ async fn rule_16_password_reset_needs_factor_and_ends_everything() {
     for login in results.logins() {
         let mut row = results.prepare_row(&fixture, login).await;
         let user = &mut row.0;
-        let factors = fixture.node().sso.factors.as_ref().unwrap();
+        let factors = &fixture.node().sso.factors;
         let name = castor_user::UserName::from_stored(user.name.as_str());
         let enrolled = factors.load_record(&name).unwrap().factors();
         // Neither the session nor the trust of this browser waives the factor.

@@ -11,31 +11,10 @@ use super::reset_fixture::{NEW_PASSWORD, ResetClient, assert_done, password_fiel
 use crate::factors::{submit_login_form, submit_password};
 use crate::util::cluster::wait_until;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
-use crate::util::slapd::{PASSWORD, SUFFIX, Slapd};
-use crate::util::{Browser, TestCluster, TestNode, TestResponse};
+use crate::util::slapd::{PASSWORD, SUFFIX};
+use crate::util::{Browser, THREE_VOTERS, TestNode, TestResponse};
 
 const CHANGE: &str = "/cas/account/password";
-
-async fn start_over_quic() -> (TestCluster, Slapd, ResetClient) {
-    let (slapd, mut client) = ResetClient::start_servers().await;
-    let mut options = client.cluster_options(&slapd);
-    options.quic = true;
-    let cluster = client.start_cluster(3, options).await;
-    let knows_watchers = |node: &TestNode| {
-        let notes = node.handle.board().peer_notes();
-        notes
-            .borrow()
-            .values()
-            .filter(|notes| notes.contains_key("answers.password-write"))
-            .count()
-            == 2
-    };
-    wait_until("all nodes accept announcements", || {
-        cluster.nodes.iter().all(knows_watchers)
-    })
-    .await;
-    (cluster, slapd, client)
-}
 
 fn count_sessions(node: &TestNode, user: &str) -> usize {
     node.handle.store().sessions_of(user).len()
@@ -78,7 +57,10 @@ async fn change_at_login(node: &TestNode, user: &str) -> TestResponse {
 
 #[tokio::test]
 async fn peers_end_sessions_if_the_writer_fails() {
-    let (mut cluster, slapd, mut client) = start_over_quic().await;
+    let (slapd, mut client) = ResetClient::start_servers().await;
+    let mut options = client.cluster_options(&slapd);
+    options.quic = true;
+    let mut cluster = client.start_cluster(3, options).await;
     let writer = &cluster.nodes[2];
     client.routers = vec![writer.router.clone()];
     for user in ["bob", "cid", "dan"] {
@@ -102,7 +84,7 @@ async fn peers_end_sessions_if_the_writer_fails() {
         () = wait_until("the writes are sent", || client.count_writes() == 4) => {}
     }
 
-    cluster.stop_last_replica().await;
+    drop(cluster.nodes.pop());
 
     let peer = &cluster.nodes[0];
     let counts = || ["ada", "bob", "cid", "dan"].map(|user| count_sessions(peer, user));
@@ -120,7 +102,7 @@ async fn peers_end_sessions_if_the_writer_fails() {
 
 #[tokio::test]
 async fn session_from_a_partition_ends_when_it_heals() {
-    let (cluster, _slapd, mut client) = ResetClient::start(3, &[("factors.voters", "")]).await;
+    let (cluster, _slapd, mut client) = ResetClient::start(3, &[THREE_VOTERS]).await;
     let [writer, peer, isolated] = [0, 1, 2].map(|index| &cluster.nodes[index]);
     client.routers = vec![writer.router.clone()];
     let (mut ada, form) = client.begin("ada").await;
@@ -146,7 +128,7 @@ async fn session_from_a_partition_ends_when_it_heals() {
 
 #[tokio::test]
 async fn change_that_is_resent_to_another_node_writes_once() {
-    let (cluster, _slapd, client) = start_over_quic().await;
+    let (cluster, _slapd, client) = ResetClient::start(3, &[]).await;
     let (first, second) = (&cluster.nodes[1], &cluster.nodes[2]);
     let (mut ada, mut twin) = (browser(), browser());
     let form = open_as(&mut ada, &[&first.router], CHANGE, ("ada", PASSWORD)).await;
@@ -167,10 +149,7 @@ async fn change_that_is_resent_to_another_node_writes_once() {
 async fn refused_password_ends_nothing() {
     let (cluster, _slapd, client) = ResetClient::start(1, &[]).await;
     let node = &cluster.nodes[0];
-    let (factors, name) = (
-        node.sso.factors.as_ref().unwrap(),
-        UserName::from_stored("ada"),
-    );
+    let (factors, name) = (&node.sso.factors, UserName::from_stored("ada"));
     let trust = |record: &mut MfaRecord| {
         record.browsers = vec![TrustedBrowser {
             digest: String::new(),

@@ -394,21 +394,50 @@ async fn cas_saml_and_oidc_requests_continue() {
 
 #[tokio::test]
 async fn link_survives_a_partition_and_the_node_that_sent_it() {
-    let (cluster, _slapd, mut client) = ResetClient::start(3, &[("factors.voters", "")]).await;
-    let [sender, second, third] = [0, 1, 2].map(|index| &cluster.nodes[index]);
+    let (cluster, _slapd, mut client) = ResetClient::start(3, &[]).await;
+    let [voter, second, sender] = [0, 1, 2].map(|index| &cluster.nodes[index]);
     client.routers = vec![sender.router.clone()];
     let (mut ada, form) = client.begin("ada").await;
-    for peer in [second, third] {
-        cluster.net.cut(&sender.member, &peer.member);
-    }
+
+    // The only voter can read the second factors by itself, but cannot use the link.
+    cluster.isolate(0);
+    client.routers = vec![voter.router.clone()];
     assert_eq!(client.set_password(&mut ada, &form).await.status, 503);
     wait_for_event(&cluster, "reset: no quorum").await;
 
+    for peer in [second, sender] {
+        cluster.net.heal(&voter.member, &peer.member);
+    }
+    cluster.wait_until_formed().await;
     cluster.net.leave(&sender.member);
     client.routers = vec![second.router.clone()];
 
     assert_done(&client.set_password(&mut ada, &form).await);
     assert_eq!(client.count_writes(), 1);
+}
+
+#[tokio::test]
+async fn password_is_reset_without_voters() {
+    // A node that advertises no address would be its own voter.
+    let settings = [
+        ("factors.voters", ""),
+        ("cluster.advertise", "127.0.0.1:8445"),
+    ];
+    let (cluster, _slapd, client) = ResetClient::start(1, &settings).await;
+    assert!(
+        cluster.nodes[0]
+            .sso
+            .config
+            .load()
+            .target_voters()
+            .is_empty()
+    );
+    let (mut ada, form) = client.begin("ada").await;
+
+    assert_done(&client.set_password(&mut ada, &form).await);
+
+    assert_eq!(client.count_writes(), 1);
+    assert!(can_log_in(&cluster, "ada", NEW_PASSWORD).await);
 }
 
 #[tokio::test]
@@ -560,7 +589,7 @@ async fn unknown_role_gets_no_link() {
     let (slapd, mut client) = ResetClient::start_servers().await;
     let mut options = client.cluster_options(&slapd);
     options.settings.push(("console.admins", "unit=it"));
-    options.attribute_sources = vec![toml::from_str(&source).unwrap()];
+    options.attribute_sources = vec![source];
     let cluster = client.start_cluster(1, options).await;
 
     client.request("ada").await;

@@ -35,7 +35,7 @@ pub(super) struct ResetClient {
 }
 
 impl ResetClient {
-    /// Starts nodes on the simulated network. The directory has the user `ada`.
+    /// Starts a cluster. The directory has the user `ada`.
     pub(super) async fn start(
         size: usize,
         settings: &[(&'static str, &'static str)],
@@ -56,13 +56,6 @@ impl ResetClient {
             .settings
             .push(("http.public_url", "https://sso.example.edu/cas"));
         let cluster = TestCluster::start(size, options).await;
-        for node in &cluster.nodes {
-            node.documents
-                .as_ref()
-                .unwrap()
-                .wait_until_caught_up()
-                .await;
-        }
         self.use_nodes(&cluster.nodes);
         cluster
     }
@@ -103,7 +96,6 @@ impl ResetClient {
                 ),
                 ("authn.ldap", slapd.reset_setting(&self.relay.url).leak()),
             ],
-            documents: true,
             ..ClusterOptions::default()
         }
     }

@@ -9,6 +9,7 @@ use super::pending::assert_login_form;
 use super::reset_fixture::{ResetClient, assert_done};
 use super::table::Login;
 use crate::factors::{enroll_totp, submit_code, submit_password, wait_until_bound};
+use crate::util::THREE_VOTERS;
 use crate::util::duo::DuoHealth;
 use crate::util::sites::browser;
 use crate::util::slapd::PASSWORD;
@@ -17,11 +18,13 @@ use crate::util::slapd::PASSWORD;
 #[tokio::test]
 async fn no_exemption_rename_or_lost_quorum_waives_the_factor() {
     let settings = [
+        THREE_VOTERS,
         ("factors.exempt_networks", "127.0.0.0/8"),
         ("factors.accept_without_quorum", "true"),
     ];
-    let (cluster, slapd, client) = ResetClient::start(1, &settings).await;
+    let (cluster, slapd, mut client) = ResetClient::start(1, &settings).await;
     let node = &cluster.nodes[0];
+    client.routers = vec![node.router.clone()];
     let mut phone = enroll_totp(node, "ada", "Phone").await;
     // A login with the factor binds it to the account.
     let mut first = browser();
@@ -45,7 +48,7 @@ async fn no_exemption_rename_or_lost_quorum_waives_the_factor() {
         .await;
     assert!(form.body.contains("newPassword"), "{form:?}");
 
-    node.lose_quorum().await;
+    cluster.lose_quorum().await;
 
     assert_eq!(
         client
@@ -135,7 +138,7 @@ async fn recovery_code_works_once() {
     let (cluster, _slapd, client) = ResetClient::start(1, &[]).await;
     enroll_totp(&cluster.nodes[0], "ada", "Phone").await;
     let (factors, name) = (
-        cluster.nodes[0].sso.factors.as_ref().unwrap(),
+        &cluster.nodes[0].sso.factors,
         castor_user::UserName::from_stored("ada"),
     );
     let code = RecoveryCode::new(&[7; 10]);

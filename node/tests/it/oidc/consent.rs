@@ -52,7 +52,6 @@ async fn start_fixture() -> OidcFixture {
     }
     let options = ClusterOptions {
         services: vec![definition.to_string().leak(), vault.to_string().leak()],
-        documents: true,
         ..ClusterOptions::default()
     };
     OidcFixture::start_with(1, options).await
@@ -281,7 +280,7 @@ async fn forced_login_with_consent_prompts_for_password_once() {
             redirect_params(&response, client).contains_key("code"),
             "{extra:?}"
         );
-        let consents = fixture.cluster.nodes[0].sso.consents.as_ref().unwrap();
+        let consents = &fixture.cluster.nodes[0].sso.consents;
         consents
             .delete_all(&UserName::from_stored("casuser"))
             .await
@@ -343,7 +342,7 @@ async fn consent_is_listed_and_revocable_on_account_page() {
 #[tokio::test]
 async fn reassigned_name_does_not_inherit_consents() {
     let fixture = start_fixture().await;
-    let consents = fixture.cluster.nodes[0].sso.consents.as_ref().unwrap();
+    let consents = &fixture.cluster.nodes[0].sso.consents;
     let [first, next] = ["1", "2"].map(|id| AccountId::new("campus", id));
     let consent = |client_id: &str| ServiceConsent {
         service: client_id.to_owned(),

@@ -7,9 +7,9 @@ use axum::Router;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use castor_cluster::documents::OIDC_KEY;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SigningKeyState;
-use castor_cluster::documents::{DocumentChange, Documents, OIDC_KEY, Precondition};
 use castor_documents::DocumentId;
 use castor_oidc::jwk::{self, Jwk, PrivateJwk};
 use castor_oidc::jws::{self, JwtKind};
@@ -18,7 +18,6 @@ use castor_web::form::{Form, encode};
 use serde_json::{Map, Value, json};
 
 use crate::factors::submit_password;
-use crate::util::cluster::eventually;
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 pub(super) const AUTHORIZE: &str = "/cas/oidc/oidcAuthorize";
@@ -229,26 +228,9 @@ impl OidcFixture {
             kid: "test".to_owned(),
             private_key: include_str!("../../../saml/testdata/idp.key").to_owned(),
         };
-        for node in &cluster.nodes {
-            match &node.documents {
-                Some(documents) => store_key(documents, &key).await,
-                None => node.oidc.set_keys(&[key.to_text().into()]),
-            }
-        }
-        let fixture = Self { cluster };
-        for node in 0..nodes {
-            fixture.wait_for_signing_key(node).await;
-        }
-        fixture
-    }
-
-    async fn wait_for_signing_key(&self, node: usize) {
-        let has_key = async || {
-            let mut browser = Browser::new();
-            let keys = browser.get(self.router(node), "/cas/oidc/jwks").await;
-            keys.body.contains("\"test\"").then_some(())
-        };
-        eventually("the node publishes the signing key", has_key).await;
+        let id = DocumentId::new(OIDC_KEY, &*key.kid);
+        cluster.store_document(id, Some(key.to_text())).await;
+        Self { cluster }
     }
 
     pub(super) fn router(&self, node: usize) -> &Router {
@@ -373,17 +355,6 @@ impl OidcFixture {
         let is_later = || tickets.wall_now().as_secs() > before;
         self.cluster.wait_until("the next second", is_later).await;
     }
-}
-
-/// Stores the key as a document, from which nodes reload their keys after every change.
-async fn store_key(documents: &Documents, key: &StoredOidcKey) {
-    documents.wait_until_caught_up().await;
-    let change = DocumentChange {
-        id: DocumentId::new(OIDC_KEY, &*key.kid),
-        content: Some(key.to_text()),
-        precondition: Precondition::Absent,
-    };
-    documents.commit(vec![change], "ada").await.unwrap();
 }
 
 /// The parameters of an authorization response or a form.

@@ -203,7 +203,6 @@ async fn refreshed_tokens_keep_passkey_amr() {
             ("passkeys.allowed", "*"),
         ],
         services: client_definitions(),
-        documents: true,
         ..ClusterOptions::default()
     };
     let fixture = OidcFixture::start_with(1, options).await;

@@ -109,7 +109,6 @@ async fn unsupported_parameters_return_errors_without_fetching() {
 async fn acr_requests_mfa_as_voluntary_or_essential() {
     let options = ClusterOptions {
         services: client_definitions(),
-        documents: true,
         ..ClusterOptions::default()
     };
     let fixture = OidcFixture::start_with(1, options).await;

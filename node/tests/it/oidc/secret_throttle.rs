@@ -125,7 +125,6 @@ async fn operators_see_clients_with_wrong_secrets() {
     let options = ClusterOptions {
         settings: vec![("console.admins", "casuser")],
         services: client_definitions(),
-        documents: true,
         ..ClusterOptions::default()
     };
     let fixture = OidcFixture::start_with(1, options).await;

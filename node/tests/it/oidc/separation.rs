@@ -84,7 +84,6 @@ async fn accounts_with_similar_names_share_nothing() {
             ("authn.throttle.enabled", "false"),
         ],
         services: vec![vault_definition(), &*client.to_string().leak()],
-        documents: true,
         ..ClusterOptions::default()
     };
     let fixture = OidcFixture::start_with(1, options).await;
@@ -227,15 +226,11 @@ async fn imported_factors_bind_to_first_rest_user() {
     let options = ClusterOptions {
         settings: vec![rest],
         services: vec![vault_definition()],
-        documents: true,
         ..ClusterOptions::default()
     };
     let fixture = OidcFixture::start_with(1, options).await;
     let node = &fixture.cluster.nodes[0];
-    let (factors, name) = (
-        node.sso.factors.as_ref().unwrap(),
-        castor_user::UserName::from_stored("ada"),
-    );
+    let (factors, name) = (&node.sso.factors, castor_user::UserName::from_stored("ada"));
     let code = owner.enroll(node).await;
     assert!(
         factors

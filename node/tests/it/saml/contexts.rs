@@ -100,7 +100,7 @@ impl SamlFixture {
 
 #[tokio::test]
 async fn requested_context_triggers_mfa() {
-    let fixture = SamlFixture::start_with_documents("\"description\": \"Pages\"").await;
+    let fixture = SamlFixture::with_members("\"description\": \"Pages\"").await;
     let node = &fixture.cluster.nodes[0];
     let mut phone = enroll_totp(node, CASUSER.0, "Phone").await;
     let mut browser = browser();
@@ -167,7 +167,7 @@ async fn requested_context_triggers_mfa() {
 
 #[tokio::test]
 async fn trusted_browser_does_not_satisfy_refeds_mfa() {
-    let fixture = SamlFixture::start_with_documents("\"description\": \"Pages\"").await;
+    let fixture = SamlFixture::with_members("\"description\": \"Pages\"").await;
     let node = &fixture.cluster.nodes[0];
     let mut phone = enroll_totp(node, CASUSER.0, "Phone").await;
     let mut browser = browser();
@@ -196,7 +196,7 @@ async fn trusted_browser_does_not_satisfy_refeds_mfa() {
 #[tokio::test]
 async fn required_context_is_enforced_and_bypass_fails_it() {
     let requirement = format!("\"requiredAuthenticationContextClass\": \"{MULTI_FACTOR}\"");
-    let fixture = SamlFixture::start_with_documents(&requirement).await;
+    let fixture = SamlFixture::with_members(&requirement).await;
     let node = &fixture.cluster.nodes[0];
     let mut phone = enroll_totp(node, CASUSER.0, "Phone").await;
     let plain = request_with_context(&[]);
@@ -210,7 +210,7 @@ async fn required_context_is_enforced_and_bypass_fails_it() {
         (bypass.to_owned(), &[MULTI_FACTOR][..]),
         (format!("{requirement}, {bypass}"), &[]),
     ] {
-        let fixture = SamlFixture::start_with_documents(&members).await;
+        let fixture = SamlFixture::with_members(&members).await;
         let authn_request = request_with_context(classes);
         let response = fixture
             .log_in_for_context(&mut browser(), &authn_request, None)
@@ -231,7 +231,7 @@ async fn duo_satisfies_mfa_context_but_fail_open_does_not() {
         ("factors.duo.failure_mode", "open"),
         ("factors.demanded_of", "*"),
     ]);
-    let fixture = SamlFixture::start_node((&sp_metadata(WIKI, ""), ""), settings, true).await;
+    let fixture = SamlFixture::with_definition(&sp_metadata(WIKI, ""), "", settings).await;
     duo.install_ca(&fixture.cluster);
     let (mut jane, mfa_request) = (browser(), request_with_context(&[MULTI_FACTOR]));
     duo.state().health = DuoHealth::Down;

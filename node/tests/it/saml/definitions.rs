@@ -7,7 +7,7 @@ use crate::util::operators::AdminCaller;
 
 #[tokio::test]
 async fn duplicate_definition_for_entity_id_is_rejected() {
-    let fixture = SamlFixture::start_with_documents("\"description\": \"Notes\"").await;
+    let fixture = SamlFixture::with_members("\"description\": \"Notes\"").await;
     let operators = &fixture.cluster.nodes[0].operators;
     let put = async |id: u32, name: &str, entity_id: &str| {
         let definition = json!({

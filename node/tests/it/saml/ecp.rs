@@ -157,7 +157,7 @@ async fn mfa_and_access_policies_apply() {
         (mfa_policy, &[], "NoAuthnContext"),
         (restricted, &[], "RequestDenied"),
     ] {
-        let fixture = SamlFixture::start_with_documents(members).await;
+        let fixture = SamlFixture::with_members(members).await;
         let request = signed_envelope(&ecp_request(classes), &sp_key());
         let reply = fixture.post_ecp(&request, Some(CREDENTIALS)).await;
         assert_eq!(reply.status, 200, "{members}: {reply:?}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use castor_cluster::documents::saml_key::{SigningKeyState, StoredSamlKey};
-use castor_cluster::documents::{DocumentChange, Precondition, SAML_KEY};
+use castor_cluster::documents::{SAML_KEY, SERVICE};
 use castor_documents::DocumentId;
 use castor_replication::driver::Readiness;
 use castor_saml::binding::{self, SamlMessageKind};
@@ -90,36 +90,25 @@ impl SamlFixture {
             .await
     }
 
-    /// Starts a node that stores documents, such as MFA records. `members` is added to the SP's
-    /// definition.
-    pub(crate) async fn start_with_documents(members: &str) -> Self {
-        let fields = format!(", {members}");
-        Self::start_node((&sp_metadata(WIKI, ""), &fields), vec![], true).await
+    /// `members` is added to the SP's definition.
+    pub(crate) async fn with_members(members: &str) -> Self {
+        Self::with_definition(&sp_metadata(WIKI, ""), &format!(", {members}"), vec![]).await
     }
 
     /// Also registers the SPs `https://shop…`, whose metadata is fetched from loopback and verified
     /// with `certificate`.
     pub(crate) async fn with_remote_metadata(metadata_url: &str, certificate: &str) -> Self {
         let loopback = ("outbound.private_networks", "127.0.0.0/8");
-        let fixture = Self::start_node((&sp_metadata(WIKI, ""), ""), vec![loopback], true).await;
+        let fixture = Self::with_definition(&sp_metadata(WIKI, ""), "", vec![loopback]).await;
         let definition = serde_json::json!({
             "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "id": 91, "name": "Federation",
             "serviceId": "https://shop.+", "metadataLocation": metadata_url, "metadataSignatureLocation": certificate,
         });
-        let change = DocumentChange {
-            id: DocumentId::new(castor_cluster::documents::SERVICE, "91"),
-            content: Some(definition.to_string()),
-            precondition: Precondition::Any,
-        };
-        let node = &fixture.cluster.nodes[0];
-        let documents = node.documents.as_ref().unwrap();
-        documents.commit(vec![change], "test").await.unwrap();
-        let is_loaded = || node.sso.services.by_id(91).is_some();
+        let id = DocumentId::new(SERVICE, "91");
         fixture
             .cluster
-            .wait_until("the definition is loaded", is_loaded)
+            .store_document(id, Some(definition.to_string()))
             .await;
-        fixture.refresh(&[stored_idp_key()]);
         fixture
     }
 
@@ -134,24 +123,6 @@ impl SamlFixture {
         fields: &str,
         settings: Vec<(&'static str, &'static str)>,
     ) -> Self {
-        Self::start_node((metadata, fields), settings, false).await
-    }
-
-    pub(crate) async fn start_node(
-        wiki: (&str, &str),
-        settings: Vec<(&'static str, &'static str)>,
-        documents: bool,
-    ) -> Self {
-        Self::start_nodes(1, wiki, settings, documents).await
-    }
-
-    /// `documents` is supported only with a single node.
-    pub(crate) async fn start_nodes(
-        nodes: usize,
-        (metadata, fields): (&str, &str),
-        settings: Vec<(&'static str, &'static str)>,
-        documents: bool,
-    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("wiki.xml");
         std::fs::write(&file, metadata).unwrap();
@@ -164,32 +135,18 @@ impl SamlFixture {
         let options = ClusterOptions {
             settings: settings.into_iter().chain([public_url]).collect(),
             services: vec![definition.leak()],
-            documents,
             ..ClusterOptions::default()
         };
-        let cluster = TestCluster::start(nodes, options).await;
-        let fixture = Self {
+        let cluster = TestCluster::start(1, options).await;
+
+        let id = DocumentId::new(SAML_KEY, "test");
+        cluster
+            .store_document(id, Some(stored_idp_key().to_text()))
+            .await;
+        Self {
             cluster,
             _folder: folder,
-        };
-        let node = &fixture.cluster.nodes[0];
-        if let Some(documents) = &node.documents {
-            documents.wait_until_caught_up().await;
-            let change = DocumentChange {
-                id: DocumentId::new(SAML_KEY, "test"),
-                content: Some(stored_idp_key().to_text()),
-                precondition: Precondition::Any,
-            };
-            documents.commit(vec![change], "test").await.unwrap();
-            let can_sign = || node.saml.health(now()).certificate_expires_at.is_some();
-            fixture
-                .cluster
-                .wait_until("the node has read its key", can_sign)
-                .await;
-        } else {
-            fixture.refresh(&[stored_idp_key()]);
         }
-        fixture
     }
 
     /// Replaces the signing keys and reloads the metadata on all nodes.

@@ -38,7 +38,6 @@ async fn key_cannot_be_retired_while_active_or_referenced() {
         "signingCredentialFingerprint": "{pinned}"}}"#
     );
     let options = ClusterOptions {
-        documents: true,
         services: vec![definition.leak()],
         ..ClusterOptions::default()
     };

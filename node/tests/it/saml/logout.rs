@@ -457,7 +457,7 @@ async fn logout_works_with_imported_name_id() {
     let targeted_id = r#""requiredNameIdFormat": "persistent", "attributeReleasePolicy": {
         "salt": "s", "useUniformResourceName": true,
         "@class": "org.apereo.cas.support.saml.services.EduPersonTargetedIdAttributeReleasePolicy"}"#;
-    let fixture = SamlFixture::start_with_documents(targeted_id).await;
+    let fixture = SamlFixture::with_members(targeted_id).await;
     let operators = &fixture.cluster.nodes[0].operators;
     let import = async |user: &str, name: &str| {
         let names = format!(
@@ -506,7 +506,7 @@ async fn imported_name_id_ignores_case_unless_ambiguous() {
         sp_metadata(WIKI, ""),
         r#", "requiredNameIdFormat": "persistent""#,
     );
-    let fixture = SamlFixture::start_node((&metadata, format), vec![file, rest], true).await;
+    let fixture = SamlFixture::with_definition(&metadata, format, vec![file, rest]).await;
     let node = &fixture.cluster.nodes[0];
     let names = ["ada", "grace"]
         .map(|user| serde_json::json!({ "application": WIKI, "person": user, "name": user }));

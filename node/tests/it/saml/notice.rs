@@ -31,13 +31,9 @@ pub(super) fn release_policy(extra: &str) -> String {
     )
 }
 
-async fn start_fixture(
-    nodes: usize,
-    fields: &str,
-    settings: &[(&'static str, &'static str)],
-) -> SamlFixture {
+async fn start_fixture(fields: &str, settings: &[(&'static str, &'static str)]) -> SamlFixture {
     let metadata = sp_metadata(WIKI, "").replace("<KeyDescriptor>", UI_INFO);
-    SamlFixture::start_nodes(nodes, (&metadata, fields), settings.to_vec(), nodes == 1).await
+    SamlFixture::with_definition(&metadata, fields, settings.to_vec()).await
 }
 
 impl SamlFixture {
@@ -87,7 +83,6 @@ fn has_assertion(response: &TestResponse) -> bool {
 #[tokio::test]
 async fn notice_is_shown_once_and_again_when_release_grows() {
     let fixture = start_fixture(
-        1,
         &release_policy(""),
         &[NOTICE_ON, ("saml.oid_names", "true")],
     )
@@ -130,7 +125,7 @@ async fn notice_is_shown_once_and_again_when_release_grows() {
     assert!(!is_notice(
         &fixture.start_sso(&mut Browser::new(), &request()).await
     ));
-    let consents = fixture.cluster.nodes[0].sso.consents.as_ref().unwrap();
+    let consents = &fixture.cluster.nodes[0].sso.consents;
     let stored = consents.list_for_user(&UserName::from_stored("casuser"), &AccountId::Unknown);
     assert!(
         stored[0].attributes.iter().eq(["mail", "memberOf"]),
@@ -197,7 +192,7 @@ async fn definition_overrides_setting_and_empty_release_has_no_notice() {
 
 #[tokio::test]
 async fn passive_request_skips_notice_without_confirming_it() {
-    let fixture = start_fixture(1, &release_policy(""), &[NOTICE_ON]).await;
+    let fixture = start_fixture(&release_policy(""), &[NOTICE_ON]).await;
     let mut jane = Browser::new();
     jane.log_in(&fixture.cluster.nodes[0].router, "/cas/login")
         .await;
@@ -210,21 +205,8 @@ async fn passive_request_skips_notice_without_confirming_it() {
 }
 
 #[tokio::test]
-async fn without_document_store_notice_is_repeated_but_does_not_block() {
-    let fixture = start_fixture(2, &release_policy(""), &[NOTICE_ON]).await;
-    let mut jane = Browser::new();
-    for _ in 0..2 {
-        let page = fixture.start_sso(&mut jane, &request()).await;
-        assert!(is_notice(&page));
-        assert!(has_assertion(
-            &fixture.confirm_notice(&mut jane, &page).await
-        ));
-    }
-}
-
-#[tokio::test]
 async fn force_authn_prompts_once_and_rejects_older_session() {
-    let fixture = start_fixture(1, &release_policy(""), &[NOTICE_ON]).await;
+    let fixture = start_fixture(&release_policy(""), &[NOTICE_ON]).await;
     let (node, mut older_session) = (&fixture.cluster.nodes[0], Browser::new());
     older_session.log_in(&node.router, "/cas/login").await;
     let logged_in_at = node.handle.now();
@@ -251,7 +233,7 @@ async fn force_authn_prompts_once_and_rejects_older_session() {
 
 #[tokio::test]
 async fn account_page_lists_and_resets_notice() {
-    let fixture = start_fixture(1, &release_policy(""), &[NOTICE_ON]).await;
+    let fixture = start_fixture(&release_policy(""), &[NOTICE_ON]).await;
     let (router, mut jane) = (&fixture.cluster.nodes[0].router, browser());
     open_as(&mut jane, &[router], "/cas/account", CASUSER).await;
     let page = fixture.start_sso(&mut jane, &request()).await;

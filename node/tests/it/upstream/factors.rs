@@ -13,7 +13,6 @@ async fn start_fixture(rules: &str) -> UpstreamFixture {
         json!({ "multifactorPolicy": { "multifactorAuthenticationProviders": ["mfa-gauth"] } });
     let options = ClusterOptions {
         services: vec![cas_definition(41, "vault", policy)],
-        documents: true,
         ..ClusterOptions::default()
     };
     let table = r#"factors = { gold = "mfa-gauth" }, attributes = { shown = "authnContextClass" }"#;

@@ -100,7 +100,27 @@ pub(crate) fn signing_keys() -> Vec<PrivateJwk> {
 impl UpstreamFixture {
     /// `tables` are the entries of `authn.upstream`. In them, `{url}` stands for the mock server
     /// and `{folder}` for the folder with the secret, key and metadata.
-    pub(crate) async fn start(size: usize, tables: &[String], mut options: ClusterOptions) -> Self {
+    pub(crate) async fn start(size: usize, tables: &[String], options: ClusterOptions) -> Self {
+        Self::start_serving(size, tables, options, |_| None).await
+    }
+
+    /// Starts one node, which fetches metadata as soon as it runs. `document` gets the URL of the
+    /// mock server, and returns what that serves at `path` from the beginning.
+    pub(crate) async fn with_metadata(
+        tables: &[String],
+        path: &str,
+        document: impl FnOnce(&str) -> String,
+    ) -> Self {
+        let response = |url: &str| Some((path.to_owned(), document(url)));
+        Self::start_serving(1, tables, ClusterOptions::default(), response).await
+    }
+
+    async fn start_serving(
+        size: usize,
+        tables: &[String],
+        mut options: ClusterOptions,
+        response: impl FnOnce(&str) -> Option<(String, String)>,
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let key = concat!(
             include_str!("../../../saml/testdata/sp.key"),
@@ -127,10 +147,11 @@ impl UpstreamFixture {
         for name in ["a", "b"] {
             add_oidc_endpoints(&mock, &url, name);
         }
-        let cluster = TestCluster::start(size, options).await;
-        if let Some(documents) = &cluster.nodes[0].documents {
-            documents.wait_until_caught_up().await;
+        if let Some((path, body)) = response(&url) {
+            mock.lock().unwrap().responses.insert(path, (200, body));
         }
+
+        let cluster = TestCluster::start(size, options).await;
         Self {
             cluster,
             url,

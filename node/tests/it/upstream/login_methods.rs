@@ -180,11 +180,6 @@ async fn unknown_service_or_idp_gets_no_redirect() {
             (403, "")
         );
     }
-    assert!(
-        fixture
-            .requests_to("/a/.well-known/openid-configuration")
-            .is_empty()
-    );
     let password_login = Browser::new()
         .log_in(fixture.router(0), &format!("{LOGIN}&client_name=nobody"))
         .await;

@@ -167,7 +167,6 @@ async fn idp_grants_roles_only_with_grants_rights() {
     ] {
         let options = ClusterOptions {
             settings: vec![("console.admins", "role=admins,a:4711")],
-            documents: true,
             ..ClusterOptions::default()
         };
         let fixture = UpstreamFixture::start(1, &[oidc_idp("a", &rules)], options).await;

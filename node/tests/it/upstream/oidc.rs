@@ -11,7 +11,7 @@ use castor_web::form;
 use serde_json::json;
 
 use super::fixture::*;
-use crate::util::{Browser, ClusterOptions};
+use crate::util::{Browser, ClusterOptions, THREE_VOTERS};
 
 const VIA_IDP_A: (&str, &str) = ("a", LOGIN);
 
@@ -105,8 +105,13 @@ async fn login_restarts_if_its_state_is_on_failed_node() {
 
 #[tokio::test]
 async fn login_needs_no_mfa_quorum() {
-    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", LOCAL_ACCOUNTS)]).await;
-    fixture.cluster.nodes[0].lose_quorum().await;
+    let options = ClusterOptions {
+        settings: vec![THREE_VOTERS],
+        ..ClusterOptions::default()
+    };
+    let mut fixture = UpstreamFixture::start(3, &[oidc_idp("a", LOCAL_ACCOUNTS)], options).await;
+    fixture.cluster.lose_quorum().await;
+    fixture.cluster.nodes.truncate(1);
     let mut browser = Browser::new();
     let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
     let callback = fixture.approve_login("a", &redirect, &json!({ "upn": "casuser@example.edu" }));
@@ -300,10 +305,14 @@ async fn discovery_with_wrong_issuer_or_insecure_endpoint_is_rejected() {
             "without https",
         ),
     ] {
-        let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
-        let mut document = discovery(&fixture.url, "a");
-        document[member] = value.into();
-        fixture.set_response("/a/.well-known/openid-configuration", 200, document);
+        let document = |url: &str| {
+            let mut document = discovery(url, "a");
+            document[member] = value.into();
+            document.to_string()
+        };
+        let path = "/a/.well-known/openid-configuration";
+        let idps = [oidc_idp("a", EXTERNAL_USERS)];
+        let fixture = UpstreamFixture::with_metadata(&idps, path, document).await;
         assert_refused(
             &fixture
                 .redirect_to_idp(&mut Browser::new(), "a", LOGIN)

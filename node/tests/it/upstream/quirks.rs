@@ -112,10 +112,9 @@ async fn signed_userinfo_requires_matching_audience() {
 #[tokio::test]
 async fn client_authentication_and_discovery_url_can_be_set() {
     let settings = r#"client_authentication = "client_secret_basic", discovery_url = "{url}/own?appid=castor", client_id"#;
-    let fixture =
-        UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS).replace("client_id", settings)])
-            .await;
-    fixture.set_response("/own", 200, discovery(&fixture.url, "a"));
+    let idps = [oidc_idp("a", EXTERNAL_USERS).replace("client_id", settings)];
+    let document = |url: &str| discovery(url, "a").to_string();
+    let fixture = UpstreamFixture::with_metadata(&idps, "/own", document).await;
     assert_eq!(
         fixture
             .validated_user(

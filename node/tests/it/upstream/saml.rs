@@ -446,12 +446,12 @@ async fn mdq_metadata_requires_federation_signature() {
 
 #[tokio::test]
 async fn unknown_key_triggers_metadata_refresh() {
-    let fixture = UpstreamFixture::with_idps(&idp_config(&format!(
+    let idps = idp_config(&format!(
         r#"{SINGLE_IDP}, saml.metadata_url = "{{url}}/metadata""#
-    )))
-    .await;
+    ));
     let [old, new] = ["b.edu", "a.edu"].map(|domain| idp_key(domain).certificate().to_base64());
-    fixture.set_response("/metadata", 200, entity("a.edu").replace(&new, &old));
+    let outdated = |_: &str| entity("a.edu").replace(&new, &old);
+    let fixture = UpstreamFixture::with_metadata(&idps, "/metadata", outdated).await;
     let mut browser = Browser::new();
     let redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
     fixture.set_response("/metadata", 200, entity("a.edu"));

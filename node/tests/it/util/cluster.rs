@@ -1,36 +1,26 @@
-//! A cluster in one process, with the real modules, the real engine and a simulated network.
+//! A cluster of whole nodes in one process.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Router;
 use castor_authn::Authenticator;
-use castor_authn::attributes::AttributeResolver;
 use castor_authn::password::{self, Argon2Cost};
-use castor_cluster::documents::{DocumentChange, Documents, Precondition, SETTING};
-use castor_cluster::tickets::Tickets;
-use castor_config::{ClusterSetting, ClusterSettingMap};
+use castor_cluster::documents::{DocumentChange, Precondition};
 use castor_documents::DocumentId;
-use castor_node::app::assembly::Assembly;
-use castor_node::app::replica;
-use castor_oidc_provider::OidcServer;
-use castor_ops::metrics::Metrics;
-use castor_preflight::NodeInputs;
-use castor_proto::ids::{Member, NodeName};
+use castor_node::app::host::ReplicationStart;
 use castor_proto::message::Phase;
-use castor_proto::time::WallMs;
-use castor_proto::voters::{VoterList, VoterRecord};
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{self, EventLoopParts, NetEvent, Readiness, ReplicationHandle};
-use castor_replication::engine::{DelayBounds, GossipMember, MfaQuorum, VoterEvent, VoterInput};
-use castor_saml_idp::SamlIdp;
-use castor_sso::sign_in::Sso;
+use castor_replication::driver::tls::NodeIdentity;
+use castor_replication::driver::{Cluster, EventLoopParts, NetworkConfig, Readiness};
+use castor_replication::engine::{self, DelayBounds, MfaQuorum};
 use castor_util::clock::Rng;
-use tokio::sync::mpsc;
 
-use super::operators::AdminRouters;
+pub(crate) use super::node::TestNode;
 use crate::common::{self, ClusterFiles, TOKEN};
+
+/// The setting for a cluster that can lose its MFA quorum. Otherwise `n1` is the only voter.
+pub(crate) const THREE_VOTERS: (&str, &str) = ("factors.voters", "n1,n2,n3");
 
 const TEST_HASH_COST: Argon2Cost = Argon2Cost {
     memory_kib: 64,
@@ -42,17 +32,16 @@ const TEST_HASH_COST: Argon2Cost = Argon2Cost {
 pub(crate) struct ClusterOptions {
     /// `section.key=value`, as on the command line.
     pub(crate) settings: Vec<(&'static str, &'static str)>,
-    pub(crate) attribute_sources: Vec<castor_config::AttributeSource>,
+    /// The keys of each `[[authn.attributes]]` table.
+    pub(crate) attribute_sources: Vec<String>,
     /// Account sources that are tried after the users file.
     pub(crate) authenticators: Vec<Arc<dyn Authenticator>>,
     /// Additional service definitions.
     pub(crate) services: Vec<&'static str>,
     pub(crate) hash_cost: Option<Argon2Cost>,
     /// Changes to the settings of the engine.
-    pub(crate) tune: Option<fn(&mut castor_replication::engine::Config)>,
-    /// Whether the nodes store documents. On the simulated network they do not replicate them.
-    pub(crate) documents: bool,
-    /// Whether the nodes store documents and communicate over QUIC on loopback.
+    pub(crate) tune: Option<fn(&mut engine::Config)>,
+    /// Whether the nodes communicate over QUIC on loopback, and not in memory.
     pub(crate) quic: bool,
     /// Whether the operations listener has no token.
     pub(crate) without_token: bool,
@@ -60,101 +49,13 @@ pub(crate) struct ClusterOptions {
     pub(crate) unreachable_seeds: usize,
 }
 
-pub(crate) struct TestNode {
-    pub(crate) router: Router,
-    pub(crate) operators: AdminRouters,
-    pub(crate) handle: ReplicationHandle,
-    pub(crate) sso: Arc<Sso>,
-    pub(crate) tickets: Tickets,
-    pub(crate) saml: SamlIdp,
-    pub(crate) oidc: OidcServer,
-    pub(crate) metrics: prometheus::Registry,
-    pub(crate) member: Member,
-    pub(crate) documents: Option<Documents>,
-    audit_file: PathBuf,
-    pub(crate) inject: mpsc::Sender<NetEvent>,
-}
-
-impl TestNode {
-    /// Whether this node and all its peers are ready. A node without seeds is ready before it knows any peer, and would
-    /// then issue tickets that no other node stores.
-    async fn has_joined(&self, size: usize) -> bool {
-        let peers = self.handle.status().await.unwrap().peers;
-        let ready = peers
-            .iter()
-            .filter(|peer| peer.reached && peer.phase == Some(Phase::Ready));
-        self.handle.readiness() == Readiness::Ready && ready.count() == size - 1
-    }
-
-    /// Changes the configuration until the next reload.
-    pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut castor_config::Config)) {
-        let mut config = (*self.sso.config.load_full()).clone();
-        change(&mut config);
-        self.sso.config.store(config);
-    }
-
-    /// Adds two voters that do not exist, as if two of three nodes had died.
-    pub(crate) async fn lose_quorum(&self) {
-        let voters = ["n1", "gone1", "gone2"].map(|name| NodeName::parse(name).unwrap());
-        self.reconfigure(|config| config.factors.voters = voters.to_vec());
-        let list = VoterList {
-            names: voters.into_iter().collect(),
-            ..VoterList::default()
-        };
-        let input = VoterInput {
-            target: list.names.clone(),
-            record: VoterRecord {
-                list: Some(list),
-                ..VoterRecord::default()
-            },
-            event: VoterEvent::Poll,
-        };
-        self.handle.step_voters(input).await.unwrap();
-        let is_lost = || self.handle.reachability().quorum == MfaQuorum::Lost;
-        wait_until("the quorum is lost", is_lost).await;
-    }
-
-    /// Applies cluster settings, whose values are in TOML syntax.
-    pub(crate) async fn apply_settings(&self, settings: &[(&str, &str)]) {
-        if let Some(documents) = &self.documents {
-            documents.wait_until_caught_up().await;
-            let changes = settings.iter().map(|(key, value)| DocumentChange {
-                id: DocumentId::new(SETTING, *key),
-                content: Some((*value).to_owned()),
-                precondition: Precondition::Any,
-            });
-            documents.commit(changes.collect(), "ada").await.unwrap();
-            let is_applied = || {
-                let shared = self.sso.config.cluster_settings();
-                let mut settings = settings.iter();
-                settings.all(|(key, value)| {
-                    shared
-                        .get(*key)
-                        .is_some_and(|setting| setting.value == *value)
-                })
-            };
-            return wait_until("the settings are applied", is_applied).await;
-        }
-        let settings = settings.iter().map(|(key, value)| {
-            let setting = ClusterSetting {
-                value: (*value).to_owned(),
-                changed_by: "ada".to_owned(),
-                changed_at: WallMs::ZERO,
-            };
-            ((*key).to_owned(), setting)
-        });
-        self.sso
-            .config
-            .apply_cluster_settings(settings.collect::<ClusterSettingMap>());
-        assert_eq!(self.sso.config.rejected_settings(), [""; 0]);
-    }
-}
-
 pub(crate) struct TestCluster {
     pub(crate) nodes: Vec<TestNode>,
     pub(crate) net: MemoryNet,
-    replicas: Vec<driver::Cluster>,
-    _dir: tempfile::TempDir,
+    /// The addresses of the nodes that use QUIC.
+    seeds: Arc<Mutex<Vec<String>>>,
+    options: ClusterOptions,
+    files: ClusterFiles,
 }
 
 /// The settings that every node has in addition to its file paths.
@@ -205,134 +106,147 @@ impl TestCluster {
         Self::start(3, ClusterOptions::default()).await
     }
 
-    /// Starts a cluster. Returns when all nodes are ready and know each other.
+    /// Starts `size` nodes, or one for each voter if that is more, because a new cluster waits for
+    /// its voters. Returns when the cluster has formed.
     pub(crate) async fn start(size: usize, options: ClusterOptions) -> Self {
-        if options.quic {
-            return Self::start_over_quic(size, &options).await;
+        let mut cluster = Self::start_first_node(options).await;
+        let voters = cluster.nodes[0].sso.config.load().factors.voters.len();
+
+        while cluster.nodes.len() < voters {
+            cluster.add_node(&[]).await;
         }
-        let cluster = Self::spawn(size, options);
-        cluster.gossip().await;
-        for node in &cluster.nodes {
-            let has_joined = async || node.has_joined(size).await.then_some(());
-            eventually("all nodes are ready and linked", has_joined).await;
+        cluster.wait_until_formed().await;
+
+        // A node that finds a ready cluster joins at its first attempt.
+        while cluster.nodes.len() < size {
+            cluster.add_node(&[]).await;
+            cluster.wait_until_formed().await;
         }
-        cluster.gossip().await;
         cluster
     }
 
-    async fn start_over_quic(size: usize, options: &ClusterOptions) -> Self {
-        let dir = Self::write_users_and_services(options);
-        let files = ClusterFiles::write(dir.path());
-        let (mut nodes, mut replicas) = (Vec::new(), Vec::<driver::Cluster>::new());
-        for index in 1..=size {
-            let preflight = load_config(index, &files, options);
-            let (metrics, any_port) = (Metrics::new(1).unwrap(), ([127, 0, 0, 1], 0).into());
-            let (mut net, mut parts) =
-                replica::build_replica_parts(&preflight, any_port, metrics.registry()).unwrap();
-            net.listen = any_port;
-            net.seeds = replicas
-                .iter()
-                .map(|replica| replica.advertise().to_string())
-                .collect();
-            tune_engine(&mut parts, options);
-            parts.silent_seeds = net.seeds.len();
-            let (member, identity) = (net.me.clone(), Arc::clone(&preflight.identity));
-            let replica = driver::Cluster::run(net, identity, parts).await.unwrap();
-            let (handle, network) = (replica.handle().clone(), Arc::clone(replica.network()));
-            let assembly = common::assemble_node(&preflight, handle, Some(network), metrics, true);
-            let node = build_node(assembly, preflight, member, mpsc::channel(1).0, options);
-            wait_until("the node is ready", || {
-                node.handle.readiness() == Readiness::Ready
-            })
-            .await;
-            node.documents
-                .as_ref()
-                .unwrap()
-                .wait_until_caught_up()
-                .await;
-            nodes.push(node);
-            replicas.push(replica);
-        }
-        let has_all_peers = |node: &TestNode| {
-            node.handle.notes().len() == size && node.tickets.all_support_format("passkeys")
-        };
-        wait_until("all nodes know their peers", || {
-            nodes.iter().all(has_all_peers)
-        })
-        .await;
-        Self {
-            nodes,
+    /// Starts one node, without waiting until it is ready.
+    pub(crate) async fn start_first_node(options: ClusterOptions) -> Self {
+        let users = format_users(options.hash_cost.unwrap_or(TEST_HASH_COST));
+        let services = [&SERVICES[..], &options.services].concat();
+        let mut cluster = Self {
+            nodes: Vec::new(),
             net: MemoryNet::default(),
-            replicas,
-            _dir: dir,
-        }
-    }
-
-    /// Stops replication on the last node of a QUIC cluster. Its open requests can write nothing more.
-    pub(crate) async fn stop_last_replica(&mut self) {
-        self.replicas.pop().unwrap().shutdown().await;
-    }
-
-    /// Starts nodes without waiting for them.
-    pub(crate) fn spawn(size: usize, options: ClusterOptions) -> Self {
-        let dir = Self::write_users_and_services(&options);
-        let (files, net) = (ClusterFiles::write(dir.path()), MemoryNet::default());
-        let nodes = (1..=size).map(|index| start_node(index, &files, &net, &options));
-        let nodes = nodes.collect();
-        Self {
-            nodes,
-            net,
-            replicas: Vec::new(),
-            _dir: dir,
-        }
-    }
-
-    fn write_users_and_services(options: &ClusterOptions) -> tempfile::TempDir {
-        let dir = tempfile::tempdir().unwrap();
-        let services = dir.path().join("services");
-        std::fs::create_dir(&services).unwrap();
-        for (index, text) in SERVICES.iter().chain(&options.services).enumerate() {
-            std::fs::write(services.join(format!("service-{index}.json")), text).unwrap();
-        }
-        let hash = |password| {
-            let cost = options.hash_cost.unwrap_or(TEST_HASH_COST);
-            password::hash(password, cost, &Rng::seeded(1)).unwrap()
+            seeds: Arc::default(),
+            files: ClusterFiles::write(&users, &services),
+            options,
         };
-        let default_hash = hash("Mellon");
-        let users = format!(
-            "[[user]]\nname = \"casuser\"\npassword = \"{default_hash}\"\n\
-             attributes = {{ mail = \"casuser@example.edu\", memberOf = [\"staff\", \"R&D\"], \
-             ssn = \"secret\" }}\n\
-             [[user]]\nname = \"jdoe7\"\npassword = \"{default_hash}\"\n\
-             attributes = {{ mail = \"jdoe@example.edu\", cn = \"Jane Doe\", sn = \"Doe\", \
-             l = \"Bonn\", telephoneNumber = \"+49 228 0\" }}\n\
-             [[user]]\nname = \"professor\"\npassword = \"{}\"\n\
-             attributes = {{ memberOf = [\"faculty\"] }}\n\
-             [[user]]\nname = \"former\"\npassword = \"{}\"\ndisabled = true\n",
-            hash("Chair"),
-            hash("Gone"),
-        );
-        std::fs::write(dir.path().join("users.toml"), users).unwrap();
-        dir
+
+        cluster.add_node(&[]).await;
+        cluster
     }
 
-    /// Injects gossip that reports all peers as alive to every node.
-    async fn gossip(&self) {
-        for node in &self.nodes {
-            let others = self.nodes.iter().filter(|n| n.member != node.member);
-            let members = others
-                .map(|other| GossipMember {
-                    member: other.member.clone(),
-                    alive: true,
-                    clock: self.net.published_clock(&other.member),
-                    zone: None,
-                    wire: Some(castor_proto::version::CURRENT.number()),
-                    upgrade: Default::default(),
-                    has_journal: false,
-                })
-                .collect();
-            node.inject.send(NetEvent::Gossip(members)).await.unwrap();
+    /// Starts the next node with additional settings, without waiting until it is ready. It uses the
+    /// state folder of an earlier node with its name.
+    pub(crate) async fn add_node(&mut self, settings: &[(&str, &str)]) {
+        let name = format!("n{}", self.nodes.len() + 1);
+        let overrides = self.options.settings.iter().chain(settings);
+        let overrides = overrides.map(|(key, value)| format!("{key}={value}"));
+        let config = format_config(&self.options);
+        let inputs = self
+            .files
+            .load_node_config(&name, &config, overrides.collect());
+
+        let app = common::start_node(inputs, self.replication_starter()).await;
+        if !self.options.authenticators.is_empty() {
+            let handlers = app.routers().sso.authn.handlers();
+            let all = handlers.iter().chain(self.options.authenticators.clone());
+            handlers.replace(all.collect());
         }
+        self.nodes.push(TestNode::run(app).await);
+    }
+
+    fn replication_starter(
+        &self,
+    ) -> impl Fn(NetworkConfig, Arc<NodeIdentity>, EventLoopParts) -> ReplicationStart + use<> {
+        let ClusterOptions {
+            tune,
+            quic,
+            unreachable_seeds,
+            ..
+        } = self.options;
+        let net = self.net.clone();
+        let seeds = Arc::clone(&self.seeds);
+
+        move |config, identity, mut parts| {
+            parts.silent_seeds = unreachable_seeds;
+            let parts = tune_engine(parts, tune);
+            if quic {
+                join_over_quic(config, identity, parts, Arc::clone(&seeds))
+            } else {
+                common::join_in_memory(&net, parts)
+            }
+        }
+    }
+
+    /// Waits until every node is ready, knows that all others are, and has the MFA quorum if there
+    /// are voters.
+    pub(crate) async fn wait_until_formed(&self) {
+        for node in &self.nodes {
+            let has_joined = async || self.has_joined(node).await.then_some(());
+            eventually("all nodes are ready and linked", has_joined).await;
+
+            let has_quorum = || {
+                let reachability = node.handle.reachability();
+                let voters = &reachability.voters;
+                let has_list = voters.list.is_some() && reachability.quorum == MfaQuorum::Present;
+                has_list || node.sso.config.load().target_voters().is_empty()
+            };
+            wait_until("the voters can vote", has_quorum).await;
+        }
+    }
+
+    async fn has_joined(&self, node: &TestNode) -> bool {
+        let peers = node.handle.status().await.unwrap().peers;
+        let ready = peers
+            .iter()
+            .filter(|peer| peer.reached && peer.phase == Some(Phase::Ready));
+
+        node.handle.readiness() == Readiness::Ready
+            && ready.count() == self.nodes.len() - 1
+            && node.handle.notes().len() == self.nodes.len()
+            && node.tickets.all_support_format("passkeys")
+    }
+
+    /// Stores or deletes a document, and waits until all nodes have applied it.
+    pub(crate) async fn store_document(&self, id: DocumentId, content: Option<String>) {
+        let change = DocumentChange {
+            id,
+            content,
+            precondition: Precondition::Any,
+        };
+        let documents = &self.nodes[0].documents;
+        documents.commit(vec![change], "ada").await.unwrap();
+
+        for node in &self.nodes {
+            let has_change =
+                || node.documents.configuration_digest() == documents.configuration_digest();
+            wait_until("all nodes have the document", has_change).await;
+            node.wait_until_applied().await;
+        }
+    }
+
+    /// Cuts the links between one node and all others.
+    pub(crate) fn isolate(&self, index: usize) {
+        let member = &self.nodes[index].member;
+        for other in self.nodes.iter().filter(|other| other.member != *member) {
+            self.net.cut(member, &other.member);
+        }
+    }
+
+    /// Kills all nodes but the first, in a cluster with [`THREE_VOTERS`].
+    pub(crate) async fn lose_quorum(&self) {
+        for node in &self.nodes[1..] {
+            self.net.leave(&node.member);
+        }
+
+        let is_lost = || self.nodes[0].handle.reachability().quorum == MfaQuorum::Lost;
+        wait_until("the quorum is lost", is_lost).await;
     }
 
     /// Waits for a condition, as [`eventually`] does.
@@ -379,31 +293,50 @@ pub(crate) async fn eventually<T>(
     panic!("timed out waiting for: {description}");
 }
 
-fn load_config(index: usize, files: &ClusterFiles, options: &ClusterOptions) -> NodeInputs {
-    let overrides = options.settings.iter();
-    let overrides = overrides
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
+/// Returns the content of the users file.
+fn format_users(cost: Argon2Cost) -> String {
+    let hash = |password| password::hash(password, cost, &Rng::seeded(1)).unwrap();
+    let default_hash = hash("Mellon");
+
+    format!(
+        "[[user]]\nname = \"casuser\"\npassword = \"{default_hash}\"\n\
+         attributes = {{ mail = \"casuser@example.edu\", memberOf = [\"staff\", \"R&D\"], \
+         ssn = \"secret\" }}\n\
+         [[user]]\nname = \"jdoe7\"\npassword = \"{default_hash}\"\n\
+         attributes = {{ mail = \"jdoe@example.edu\", cn = \"Jane Doe\", sn = \"Doe\", \
+         l = \"Bonn\", telephoneNumber = \"+49 228 0\" }}\n\
+         [[user]]\nname = \"professor\"\npassword = \"{}\"\n\
+         attributes = {{ memberOf = [\"faculty\"] }}\n\
+         [[user]]\nname = \"former\"\npassword = \"{}\"\ndisabled = true\n",
+        hash("Chair"),
+        hash("Gone"),
+    )
+}
+
+/// Returns the end of each node's `castor.toml`, which begins in the `ops` table.
+fn format_config(options: &ClusterOptions) -> String {
     let token = if options.without_token {
         String::new()
     } else {
         format!("token = \"{TOKEN}\"\n")
     };
-    let mut preflight = files.load_node_config(&format!("n{index}"), &(token + CONFIG), overrides);
     let sources = options.attribute_sources.iter();
-    let sources = sources.map(|source| Arc::new(AttributeResolver::open(source).unwrap()));
-    preflight.attribute_sources = sources.collect();
-    preflight
+    let sources = sources.map(|keys| format!("[[authn.attributes]]\n{keys}\n"));
+
+    [token, CONFIG.to_owned()]
+        .into_iter()
+        .chain(sources)
+        .collect()
 }
 
-fn tune_engine(parts: &mut EventLoopParts, options: &ClusterOptions) {
-    parts.silent_seeds = options.unreachable_seeds;
-    let (default_tune, change) = (
-        std::mem::replace(&mut parts.tune, Box::new(|_| {})),
-        options.tune,
-    );
+fn tune_engine(
+    mut parts: EventLoopParts,
+    change: Option<fn(&mut engine::Config)>,
+) -> EventLoopParts {
+    let configure = parts.tune;
     parts.tune = Box::new(move |engine| {
-        default_tune(engine);
+        configure(engine);
+        // Otherwise a voter abstains for a minute, in case an earlier process has voted.
         engine.first_start = true;
         // After this timeout a ticket is stored on its issuer alone, which a busy machine must not cause.
         engine.store_timeout = DelayBounds::new(5_000_000, 5_000_000);
@@ -411,59 +344,24 @@ fn tune_engine(parts: &mut EventLoopParts, options: &ClusterOptions) {
             change(engine);
         }
     });
+    parts
 }
 
-fn start_node(
-    index: usize,
-    files: &ClusterFiles,
-    net: &MemoryNet,
-    options: &ClusterOptions,
-) -> TestNode {
-    let preflight = load_config(index, files, options);
-    let (assembly, member, inject) =
-        common::start_node(&preflight, net, options.documents, |parts| {
-            tune_engine(parts, options)
-        });
-    build_node(assembly, preflight, member, inject, options)
-}
+/// Starts replication on a free port. The earlier nodes are its seeds.
+fn join_over_quic(
+    mut config: NetworkConfig,
+    identity: Arc<NodeIdentity>,
+    mut parts: EventLoopParts,
+    seeds: Arc<Mutex<Vec<String>>>,
+) -> ReplicationStart {
+    config.listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    config.advertise = config.listen;
+    config.seeds = seeds.lock().unwrap().clone();
+    parts.silent_seeds = config.seeds.len();
 
-fn build_node(
-    assembly: Assembly,
-    preflight: NodeInputs,
-    member: Member,
-    inject: mpsc::Sender<NetEvent>,
-    options: &ClusterOptions,
-) -> TestNode {
-    let Assembly {
-        components,
-        routers,
-        ..
-    } = assembly;
-    let handlers = routers.sso.authn.handlers();
-    if !options.authenticators.is_empty() {
-        handlers.replace(
-            handlers
-                .iter()
-                .chain(options.authenticators.clone())
-                .collect(),
-        );
-    }
-    TestNode {
-        router: routers.http,
-        operators: AdminRouters {
-            ops: routers.ops,
-            socket: routers.admin,
-            help_desk: routers.help_desk,
-        },
-        handle: components.handle,
-        sso: routers.sso,
-        tickets: components.tickets,
-        saml: components.saml,
-        oidc: components.oidc,
-        metrics: components.metrics.registry().clone(),
-        member,
-        documents: components.documents,
-        audit_file: preflight.loaded.config.audit.file.unwrap(),
-        inject,
-    }
+    Box::pin(async move {
+        let replica = Cluster::run(config, identity, parts).await?;
+        seeds.lock().unwrap().push(replica.advertise().to_string());
+        Ok(replica)
+    })
 }

@@ -10,6 +10,7 @@ pub(crate) mod ldap_relay;
 pub(crate) mod log;
 pub(crate) mod logout_receiver;
 pub(crate) mod mail_server;
+mod node;
 pub(crate) mod operators;
 pub(crate) mod sites;
 pub(crate) mod slapd;
@@ -17,7 +18,7 @@ pub(crate) mod slapd;
 pub(crate) use browser::{Browser, TestResponse};
 pub(crate) use callback::PgtCallback;
 pub(crate) use cas_fixture::CasFixture;
-pub(crate) use cluster::{ClusterOptions, TestCluster, TestNode};
+pub(crate) use cluster::{ClusterOptions, THREE_VOTERS, TestCluster, TestNode};
 
 /// axum has no API to list routes, but its `Debug` output names each as `RouteId(7): "/path"`.
 pub(crate) fn route_paths(router: &axum::Router) -> Vec<String> {

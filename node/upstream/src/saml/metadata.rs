@@ -156,7 +156,7 @@ impl IdpMetadataSource {
             }
         }
         let (signers, now) = (self.signers.clone(), context.now);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = castor_util::blocking::spawn(move || {
             IdpMetadataSet::parse(&response.body, signers.as_deref(), now)
         });
         let parsed = task.await.map_err(invalid)?;

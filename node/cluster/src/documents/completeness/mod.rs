@@ -393,7 +393,7 @@ impl Documents {
                 .unwrap_or_else(PoisonError::into_inner)
                 .complete(versions)
         };
-        let completed = tokio::task::spawn_blocking(complete).await;
+        let completed = castor_util::blocking::spawn(complete).await;
         completed.map_err(|error| DiskError::Failed(error.to_string()))??;
 
         self.notify_changed();

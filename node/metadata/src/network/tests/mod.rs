@@ -23,15 +23,13 @@ use tokio_rustls::TlsAcceptor;
 use super::*;
 use crate::cache::{CacheValidators, CompressedMetadata, ValidatedMetadata};
 use crate::tests::{
-    OTHER_SIGNER, SIGNER, definition, federation_metadata, now, sign_metadata, snapshot,
-    sp_metadata,
+    OTHER_SIGNER, SIGNER, build_resolver, definition, federation_metadata, now, sign_metadata,
+    snapshot, sp_metadata,
 };
 use castor_cluster::documents::{DocumentChange, SAML_METADATA};
 use castor_cluster::testing::{TestCluster, TestClusterNode, wait_until};
+use castor_config::Config;
 use castor_config::value::SettingValue as _;
-use castor_config::{Config, LiveConfig};
-use castor_ops::metrics::Metrics;
-use castor_outbound::{OutboundMetrics, OutboundTrust};
 
 const WIKI: &str = "https://wiki.example.org/saml";
 const SHOP: &str = "https://shop.example.org/saml";
@@ -182,23 +180,11 @@ impl TestResolver {
         let allowed = private_network.map(toml::Value::from);
         let allowed = toml::Value::Array(allowed.into_iter().collect());
         config.outbound.private_networks = Vec::from_toml(&allowed, Path::new("")).unwrap();
-        let metrics = OutboundMetrics::register(&prometheus::Registry::new()).unwrap();
-        let outbound = OutboundClient::new(
-            LiveConfig::new(config),
-            OutboundTrust::load(ca_file).unwrap(),
-            metrics,
-        );
         let accept = Arc::new(|_: &[DocumentChange]| Ok(Vec::new()));
         node.documents.set_validator(SAML_METADATA, accept);
-        let fetcher = MetadataFetcher {
-            outbound,
-            documents: node.documents.clone(),
-            peers: node.queries.clone(),
-            node: node.cluster.handle().node().clone(),
-            fetches: Metrics::new(1).unwrap().saml_metadata_fetches,
-        };
+
         Self {
-            resolver: MetadataResolver::new(Some(fetcher)),
+            resolver: build_resolver(&node, config, ca_file),
             services: ServiceRegistry::default(),
             node,
         }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::access::Actor;
 use super::doctor::cluster_notices;
-use super::{Admin, AdminError, Doctor};
+use super::{Admin, AdminError};
 use castor_api::ErrorResponse;
 use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse, UpgradeResponse};
 use castor_api::members::{MemberList, MemberRemoved};
@@ -57,17 +57,14 @@ impl From<AdminError> for Box<Response> {
 
 pub(super) async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
     let mut status = admin.status().await;
-    for (node, info) in admin.doctor.iter().flat_map(Doctor::node_infos) {
+    for (node, info) in admin.doctor.node_infos() {
         let mut members = status.members.iter_mut();
         if let Some(member) = members.find(|member| member.node == node.as_str()) {
             member.build = info.build;
         }
     }
     Json(NodeStatus {
-        differences: Some(cluster_notices(
-            admin.cluster_documents(),
-            admin.doctor.as_ref(),
-        )),
+        differences: Some(cluster_notices(&admin.documents, &admin.doctor)),
         ..status
     })
 }

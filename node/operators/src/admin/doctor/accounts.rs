@@ -21,13 +21,10 @@ const MAX_CONFLICTS: usize = 10;
 /// conflicts, operators and the most recent sessions.
 pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<String>> {
     let mut conflicts = BTreeMap::new();
-    let Some(chain) = admin
-        .authenticators
-        .as_ref()
-        .filter(|chain| chain.handlers().len() > 1)
-    else {
+    let chain = &admin.sso.authn;
+    if chain.handlers().len() <= 1 {
         return conflicts;
-    };
+    }
     let logged = chain.recent_conflicts().into_iter();
     let mut names: Vec<(String, _)> = logged
         .map(|(user, source)| (user.into(), Some(source)))

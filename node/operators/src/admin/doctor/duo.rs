@@ -23,8 +23,7 @@ pub(super) fn services_missing_duo(config: &LiveConfig, services: &ServiceRegist
 /// Runs the Duo health check and returns its error. Returns `None` if Duo is not configured.
 pub(super) async fn duo_failure(admin: &Admin) -> Option<String> {
     let config = admin.config.load_full();
-    let outbound = &admin.federation.as_ref()?.outbound;
-    let client = admin.factors.as_ref()?.duo(&config, outbound)?;
+    let client = admin.factors.duo(&config, &admin.sso.outbound)?;
     let failure = client.health_check().await.err();
     failure.map(|error| error.to_string())
 }

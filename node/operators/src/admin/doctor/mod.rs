@@ -23,10 +23,8 @@ use axum::response::{IntoResponse as _, Response};
 use castor_proto::ids::NodeName;
 use castor_replication::driver::link_report::LinkReport;
 use castor_replication::driver::{GossipNotes, ReplicationHandle, notes_in_namespace};
-use http::StatusCode;
 use rustix::process::Resource;
 
-use super::api::error_response;
 use super::federation::is_in_federation;
 use super::oidc::{oidc_clients, oidc_provider};
 use super::sessions::{SessionFilter, SessionManager, SessionSelection};
@@ -71,50 +69,42 @@ pub struct Doctor {
     config: LiveConfig,
     replication: ReplicationHandle,
     degraded: DegradedState,
-    services: Option<Arc<ServiceFolder>>,
-    peer_queries: Option<PeerQueries>,
+    services: Arc<ServiceFolder>,
+    peer_queries: PeerQueries,
 }
 
 impl Doctor {
+    /// Creates a doctor that exchanges detailed digests with the peers, so that differences can be
+    /// named.
     pub fn new(
         config: &LiveConfig,
         replication: &ReplicationHandle,
         degraded: &DegradedState,
+        services: &Arc<ServiceFolder>,
+        queries: &PeerQueries,
     ) -> Self {
-        Self {
+        let doctor = Self {
             config: config.clone(),
             replication: replication.clone(),
             degraded: degraded.clone(),
-            services: None,
-            peer_queries: None,
-        }
-    }
+            services: Arc::clone(services),
+            peer_queries: queries.clone(),
+        };
 
-    /// Enables the search for files that override stored definitions.
-    #[must_use]
-    pub fn with_services(mut self, services: &Arc<ServiceFolder>) -> Self {
-        self.services = Some(Arc::clone(services));
-        self
-    }
-
-    /// Exchanges detailed digests with the peers, so that differences can be named.
-    #[must_use]
-    pub fn with_peer_queries(mut self, queries: &PeerQueries) -> Self {
-        self.peer_queries = Some(queries.clone());
-        let doctor = self.clone();
+        let served = doctor.clone();
         queries.register(QUERY_TOPIC, move |_, (): ()| {
-            let doctor = doctor.clone();
+            let doctor = served.clone();
             async move {
                 let delay = doctor.voting_delay_secs().await;
                 let journal = session_journal::query_state(&doctor.replication).await;
-                let digests = tokio::task::spawn_blocking(move || doctor.detailed_digests()).await;
+                let digests = castor_util::blocking::spawn(move || doctor.detailed_digests()).await;
                 let mut digests = digests.unwrap_or_default();
                 digests.voting_delay_secs = delay;
                 digests.journal = journal;
                 digests
             }
         });
-        self
+        doctor
     }
 
     /// Returns how long this node still abstains from votes on one-time codes after its start.
@@ -134,9 +124,7 @@ impl Doctor {
     /// Maps the id of each overridden stored definition to the file that overrides it. Such a file
     /// has the same id, or is evaluated first and covers the same URLs.
     fn overridden_definitions(&self) -> BTreeMap<String, String> {
-        let Some(services) = &self.services else {
-            return BTreeMap::new();
-        };
+        let services = &self.services;
         let name = |path: &Path| {
             let name = path.strip_prefix(services.path()).unwrap_or(path);
             name.display().to_string()
@@ -163,19 +151,15 @@ impl Doctor {
 
     /// Returns whether any service requires TOTP or WebAuthn.
     fn is_mfa_required(&self) -> bool {
-        self.services.as_ref().is_some_and(|services| {
-            let snapshot = services.registry().snapshot();
-            let mut required = snapshot.iter().flat_map(|service| &service.factors.factors);
-            required.any(|factor| Factor::BUILT_IN.contains(factor))
-        })
+        let snapshot = self.services.registry().snapshot();
+        let mut required = snapshot.iter().flat_map(|service| &service.factors.factors);
+        required.any(|factor| Factor::BUILT_IN.contains(factor))
     }
 
     /// Returns the digests of each peer that responds.
     async fn query_peers(&self) -> BTreeMap<String, DetailedDigests> {
-        let Some(queries) = &self.peer_queries else {
-            return BTreeMap::new();
-        };
-        let responses = queries
+        let responses = self
+            .peer_queries
             .query_all::<DetailedDigests>(QUERY_TOPIC, &(), QUERY_TIMEOUT)
             .await;
         let responses = responses.into_iter();
@@ -256,9 +240,7 @@ impl Doctor {
         loop {
             ticks.tick().await;
             let doctor = self.clone();
-            // The task fails only if it panics, and the panic has been logged. The next tick tries
-            // again.
-            let _ = tokio::task::spawn_blocking(move || doctor.publish()).await;
+            castor_util::blocking::run(move || doctor.publish()).await;
         }
     }
 
@@ -433,54 +415,43 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
         cluster_diagnostics(&admin)
     );
     match diagnostics {
-        Ok(Some(diagnostics)) => Json(ClusterDiagnostics {
+        Ok(diagnostics) => Json(ClusterDiagnostics {
             name_conflicts,
             password_reset,
             ..diagnostics
         })
         .into_response(),
-        Ok(None) => error_response(StatusCode::NOT_FOUND, "this node has no diagnostic data"),
         Err(error) => error.to_response(),
     }
 }
 
 /// Returns the nodes whose documents have differed from this node's for several seconds.
-fn lagging_nodes(documents: Option<&Documents>) -> Vec<String> {
-    let nodes = documents.into_iter().flat_map(Documents::diverged_peers);
+fn lagging_nodes(documents: &Documents) -> Vec<String> {
+    let nodes = documents.diverged_peers().into_iter();
     nodes.map(|node| node.to_string()).collect()
 }
 
 /// Returns whether any user has enrolled a second factor.
-fn has_factors(documents: Option<&Documents>) -> bool {
-    documents.is_some_and(|documents| {
-        let versions = documents.versions().read();
-        versions.by_kind(SECOND_FACTOR).next().is_some()
-    })
+fn has_factors(documents: &Documents) -> bool {
+    let versions = documents.versions().read();
+    versions.by_kind(SECOND_FACTOR).next().is_some()
 }
 
 /// Returns one line for each difference between the nodes.
-pub(super) fn cluster_notices(
-    documents: Option<&Documents>,
-    doctor: Option<&Doctor>,
-) -> Vec<String> {
+pub(super) fn cluster_notices(documents: &Documents, doctor: &Doctor) -> Vec<String> {
     let lagging = lagging_nodes(documents).into_iter().map(|node| {
         format!(
             "{node} has different stored definitions or settings, for longer than replication \
              should take; see its log"
         )
     });
-    let doctor = doctor.into_iter();
-    lagging.chain(doctor.flat_map(Doctor::notices)).collect()
+    lagging.chain(doctor.notices()).collect()
 }
 
-/// Collects the cluster diagnostics. Returns `None` if the node was started without a doctor.
-pub(crate) async fn cluster_diagnostics(
-    admin: &Admin,
-) -> Result<Option<ClusterDiagnostics>, AdminError> {
-    let Some(doctor) = admin.doctor.clone() else {
-        return Ok(None);
-    };
-    let needs_voters = has_factors(admin.cluster_documents()) || doctor.is_mfa_required();
+/// Collects the cluster diagnostics.
+pub(crate) async fn cluster_diagnostics(admin: &Admin) -> Result<ClusterDiagnostics, AdminError> {
+    let doctor = admin.doctor.clone();
+    let needs_voters = has_factors(&admin.documents) || doctor.is_mfa_required();
     let (responses, upstreams, (), duo_failure) = tokio::join!(
         doctor.query_peers(),
         upstream_diagnostics(admin),
@@ -507,17 +478,17 @@ pub(crate) async fn cluster_diagnostics(
         .map(|(node, digests)| (node.clone(), digests.journal));
     let journals = journals.chain([local]).collect();
     let diagnostics =
-        tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await?;
+        castor_util::blocking::spawn(move || doctor.collect_diagnostics(responses)).await?;
 
-    Ok(Some(ClusterDiagnostics {
+    Ok(ClusterDiagnostics {
         voting_delays,
         journals,
         voters: needs_voters.then(|| admin.list_voters()),
         status: admin.health.status().await,
         sign_ins: login_address_stats(&admin.sessions).await,
-        lagging_nodes: lagging_nodes(admin.cluster_documents()),
+        lagging_nodes: lagging_nodes(&admin.documents),
         oidc_clients: oidc_clients(&admin.services).len(),
-        oidc_provider: oidc_provider(admin.cluster_documents(), &admin.config),
+        oidc_provider: oidc_provider(&admin.documents, &admin.config),
         in_federation: is_in_federation(&admin.config),
         definition_mistakes: super::services::describe_mistakes(&admin.services),
         without_duo: duo::services_missing_duo(&admin.config, &admin.services),
@@ -529,7 +500,7 @@ pub(crate) async fn cluster_diagnostics(
         duo_failure,
         upstreams,
         ..diagnostics
-    }))
+    })
 }
 
 async fn login_address_stats(sessions: &SessionManager) -> Option<LoginAddressStats> {

@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use castor_api::doctor::PasswordResetDiagnostics;
-use castor_sso::factors::MfaManager;
 use tokio::task::JoinSet;
 
 use crate::admin::Admin;
@@ -15,7 +14,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Probes the mail server and each source that allows a reset. Returns `None` if there is no such source.
 pub(super) async fn probe(admin: &Admin) -> Option<PasswordResetDiagnostics> {
     let mut probes = JoinSet::new();
-    for handler in admin.authenticators.as_ref()?.handlers() {
+    for handler in admin.sso.authn.handlers() {
         if handler.reset_source().is_some() {
             probes.spawn(async move {
                 let error = find_failure(handler.reset_source()?.probe_reset()).await?;
@@ -27,10 +26,9 @@ pub(super) async fn probe(admin: &Admin) -> Option<PasswordResetDiagnostics> {
         return None;
     }
     let config = admin.config.load_full();
-    let mailer = admin.factors.as_ref().and_then(MfaManager::mail);
-    let mail_failure = match mailer.zip(config.mail.server.as_ref()) {
+    let mail_failure = match &config.mail.server {
         _ if config.http.public_url.is_none() => Some("http.public_url is not set".to_owned()),
-        Some((mailer, server)) => find_failure(mailer.probe())
+        Some(server) => find_failure(admin.factors.mail().probe())
             .await
             .map(|failure| format!("{}: {failure}", server.address)),
         None => Some("mail.server is not set".to_owned()),

@@ -106,20 +106,39 @@ async fn handle_probe(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use axum::body::Body;
     use http_body_util::BodyExt as _;
     use tower::ServiceExt as _;
 
     use super::*;
+    use castor_cluster::peer_query::PeerQueries;
     use castor_config::{self as config, LiveConfig};
     use castor_server::PeerAddress;
+    use castor_services::file::ServiceFolder;
+    use castor_services::names::ConfiguredNames;
 
     #[tokio::test]
     async fn probe_requires_valid_token() {
         let node = castor_ops::testing::start_replica(0);
         let loaded = config::load(&config::ConfigSources::default()).unwrap();
         let live = LiveConfig::from_loaded(loaded);
-        let doctor = Doctor::new(&live, &node.handle, &node.metrics.degraded);
+        let folder = tempfile::tempdir().unwrap();
+        let services =
+            ServiceFolder::open(folder.path().to_owned(), ConfiguredNames::new(&live.load()));
+        let services = Arc::new(services.unwrap());
+        let queries = PeerQueries::new(node.handle.clone(), Arc::clone(&node.network));
+        let doctor = Doctor::new(
+            &live,
+            &node.handle,
+            &node.metrics.degraded,
+            &services,
+            &queries,
+        );
+        let (_, missing_documents) = tokio::sync::watch::channel(None);
+        let health = Health::new(node.handle.clone(), live, &node.metrics, missing_documents);
+
         let probe = async |token: &str| {
             let uri = format!("/cas/doctor?token={token}");
             let mut request = http::Request::get(uri).body(Body::empty()).unwrap();
@@ -128,7 +147,7 @@ mod tests {
                 tls: true,
             });
             let response = doctor
-                .probe_router("/cas", &Health::new(node.handle.clone()))
+                .probe_router("/cas", &health)
                 .oneshot(request)
                 .await
                 .unwrap();

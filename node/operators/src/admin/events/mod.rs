@@ -69,7 +69,7 @@ pub(crate) async fn search_events(
         None => "events".to_owned(),
     };
     admin.audit_action(actor, AuditAction::AuditListed, resource);
-    let queries = admin.peer_queries.as_ref();
+    let queries = &admin.peer_queries;
     let (mut results, (responses, mut unresponsive)) = tokio::try_join!(
         LocalEvents::new(admin).search(query.clone()),
         query_peers::<EventResults>(&admin.replication, queries, SEARCH_TOPIC, query),
@@ -78,14 +78,12 @@ pub(crate) async fn search_events(
         results.merge(response);
     }
     results.group_and_truncate(query.groups_repeats, query.limit);
-    let mut outdated = Vec::new();
-    if let Some(queries) = queries {
-        let current = queries.peers_supporting(SEARCH_TOPIC);
-        // A node that has announced no topic at all may just have started.
-        outdated = queries.peers_supporting(ACTIONS_TOPIC);
-        outdated.retain(|node| !current.contains(node));
-        unresponsive.retain(|node| !outdated.contains(node));
-    }
+
+    let current = queries.peers_supporting(SEARCH_TOPIC);
+    // A node that has announced no topic at all may just have started.
+    let mut outdated = queries.peers_supporting(ACTIONS_TOPIC);
+    outdated.retain(|node| !current.contains(node));
+    unresponsive.retain(|node| !outdated.contains(node));
     Ok(ClusterEvents {
         results,
         unresponsive,

@@ -93,9 +93,7 @@ impl SignedInRequest {
 
     /// Returns the versions of a stored definition, oldest first.
     pub(super) fn definition_versions(&self, key: &str) -> Vec<DocumentVersion> {
-        let Some(documents) = self.site.admin.cluster_documents() else {
-            return Vec::new();
-        };
+        let documents = &self.site.admin.documents;
         documents
             .versions()
             .read()
@@ -108,7 +106,7 @@ impl SignedInRequest {
         let snapshot = self.site.sso.services.snapshot();
         let file = key.parse().ok().and_then(|id| snapshot.source_file(id));
         if let Some(file) = file.map(std::path::Path::to_owned) {
-            let job = tokio::task::spawn_blocking(move || read_document(&file));
+            let job = castor_util::blocking::spawn(move || read_document(&file));
             return job.await.ok()?.ok();
         }
         let latest = self.definition_versions(key).pop()?;

@@ -32,7 +32,7 @@ use castor_web::pages::ErrorPageKind;
 
 pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Response {
     if id == "new" {
-        if !request.role.is_admin() || request.site.admin.cluster_documents().is_none() {
+        if !request.role.is_admin() {
             return request.redirect(PATH);
         }
         let draft = ServiceDraft::new(&request).await;
@@ -166,10 +166,10 @@ async fn render_editor(
     .await;
     let is_new = draft.base_version == "none";
     let latest = request.definition_versions(&draft.key).pop();
-    let may_see_secrets = request.role.is_admin() && state.file.is_none();
+    let may_edit = request.role.is_admin() && state.file.is_none();
     let text = match &draft.text {
         Some(text) => text.clone(),
-        None if may_see_secrets => format!("{:#}", validated.document),
+        None if may_edit => format!("{:#}", validated.document),
         None => format!("{:#}", trial::without_secrets(&validated.document)),
     };
     let (mistakes, warnings) = if state.is_submitted || !is_new {
@@ -189,7 +189,7 @@ async fn render_editor(
             metadata => (is_saml && !is_new).then(|| saml::metadata_status(request, &draft.key, provider.as_ref())),
             needs_metadata => is_saml && draft.text.is_none() && needs_metadata(&validated.document),
             oidc => draft.fields.oidc.is_some().then(|| {
-                oidc::page_context(request, validated.service.as_deref(), may_see_secrets && request.query.has("secret"))
+                oidc::page_context(request, validated.service.as_deref(), may_edit && request.query.has("secret"))
             }),
             attributes => attribute_choices(request, &draft.fields.attributes),
             fields => Value::from(Serde(&draft.fields)),
@@ -204,7 +204,7 @@ async fn render_editor(
             is_new,
             is_closed => !is_new && ServiceFields::from_document(&draft.base).is_disabled(),
             server => server_url(request),
-            may_edit => may_see_secrets && request.site.admin.cluster_documents().is_some(),
+            may_edit,
             file => state.file,
             changed => latest.map(|latest| context! { by => latest.author(), when => latest.stamp().ms.as_millis() }),
         },
@@ -228,7 +228,7 @@ async fn run_trial(
     } else {
         // This indexes all definitions again, which must not delay logins.
         let draft = Arc::clone(service);
-        match tokio::task::spawn_blocking(move || snapshot.with_definition(draft)).await {
+        match castor_util::blocking::spawn(move || snapshot.with_definition(draft)).await {
             Ok(snapshot) => Arc::new(snapshot),
             Err(_) => return (trial.empty_context(), None),
         }
@@ -387,15 +387,12 @@ impl SignedInRequest {
         changes: Vec<DocumentChange>,
     ) -> Result<SavedChanges, DocumentChangeError> {
         let (admin, actor) = (self.site.admin.clone(), self.actor());
-        let Some(documents) = admin.cluster_documents().cloned() else {
-            return Err(DocumentChangeError::NotReady);
-        };
         // Use a separate task, so that the change is audited even if the browser disconnects.
         let job = tokio::spawn(async move {
             apply_changes(
                 &admin.services,
                 &admin.audit,
-                &documents,
+                &admin.documents,
                 &actor,
                 None,
                 changes,

@@ -60,7 +60,6 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             total => matches.len(),
             query => query.concat(),
             deleted => deleted_rows(&request),
-            keeps => request.site.admin.cluster_documents().is_some(),
             search => param("search"),
             show => filter,
             sort => param("sort"),
@@ -128,10 +127,7 @@ fn service_row(
 
 /// Returns the deleted definitions, latest first.
 fn deleted_rows(request: &SignedInRequest) -> Vec<Value> {
-    let Some(documents) = request.site.admin.cluster_documents() else {
-        return Vec::new();
-    };
-    let versions = documents.versions().read();
+    let versions = request.site.admin.documents.versions().read();
     let deletions = versions.by_kind_with_deleted(SERVICE);
     let mut deletions: Vec<&DocumentVersion> = deletions
         .filter(|version| version.content().is_none())

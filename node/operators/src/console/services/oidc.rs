@@ -193,10 +193,7 @@ pub(super) fn page_context(
     service: Option<&RegisteredService>,
     shows_secret: bool,
 ) -> Value {
-    let provider = oidc_provider(
-        request.site.admin.cluster_documents(),
-        &request.site.admin.config,
-    );
+    let provider = oidc_provider(&request.site.admin.documents, &request.site.admin.config);
     let client = service
         .and_then(connect::describe_client)
         .map(|client| OidcClient {

@@ -157,7 +157,7 @@ impl TrialForm {
         };
         let user = self.resolve_user(request, &address).await;
         // The URL is matched against every definition.
-        let job = tokio::task::spawn_blocking(move || {
+        let job = castor_util::blocking::spawn(move || {
             let (matchable, normalized_url) = (parsed.matchable(), parsed.normalized());
             let target = DryRunUrl {
                 url: &matchable,
@@ -181,11 +181,11 @@ impl TrialForm {
         let url = self.url.as_str();
         let (user, entity_id) = (self.resolve_user(request, url).await, url.to_owned());
         let time = request.current_time();
-        let run_preview = request.site.admin.saml_preview.clone();
-        let job = tokio::task::spawn_blocking(move || {
+        let admin = request.site.admin.clone();
+        let job = castor_util::blocking::spawn(move || {
             let account = user.as_ref().and_then(|user| user.account.as_ref());
             let preview = account.and_then(|(account, _)| {
-                preview_saml_response(run_preview.as_ref(), &snapshot, &entity_id, account)
+                preview_saml_response(&admin, &snapshot, &entity_id, account)
             });
             let mut result = dry_run::for_sp(
                 &snapshot,

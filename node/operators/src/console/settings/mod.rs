@@ -80,9 +80,7 @@ fn display_value(value: &str) -> String {
 impl SignedInRequest {
     /// Returns the versions of a setting, oldest first.
     fn setting_versions(&self, key: &str) -> Vec<DocumentVersion> {
-        let Some(documents) = self.site.admin.cluster_documents() else {
-            return Vec::new();
-        };
+        let documents = &self.site.admin.documents;
         documents
             .versions()
             .read()
@@ -234,7 +232,6 @@ fn render_setting(
             seen => request.latest_setting_version(key),
             rows => rows.collect::<Vec<_>>(),
             refused,
-            keeps => request.site.admin.cluster_documents().is_some(),
         },
     )
 }

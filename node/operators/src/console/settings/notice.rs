@@ -82,7 +82,6 @@ fn render_form(request: &SignedInRequest, notice: &NoticeForm, refused: &str) ->
             seen => KEYS.map(|key| request.latest_setting_version(key)).join(" "),
             is_set => !(english.is_empty() && german.is_empty() && configured_translations(request).is_empty()),
             refused,
-            keeps => request.site.admin.cluster_documents().is_some(),
         },
     )
 }

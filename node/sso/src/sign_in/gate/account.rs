@@ -178,20 +178,14 @@ pub(in crate::sign_in) async fn mfa_ownership(
     user: &User,
     handler: &str,
 ) -> RecordOwnership {
-    let Some(factors) = &sso.factors else {
-        return RecordOwnership::Own;
-    };
     let account_id = resolve_account_id(sso, user).await;
-    factors
+    sso.factors
         .check_ownership(&sso.authn, &user.name, handler, &account_id)
         .await
 }
 
 /// Returns whether the record may belong to a user whose name differs only in case.
 pub(in crate::sign_in) fn may_share_record(sso: &Sso, user: &User) -> bool {
-    let record = sso
-        .factors
-        .as_ref()
-        .and_then(|factors| factors.load_record(&user.name).ok());
-    record.is_some_and(|record| record.may_have_name_conflict(&user.name))
+    let record = sso.factors.load_record(&user.name);
+    record.is_ok_and(|record| record.may_have_name_conflict(&user.name))
 }

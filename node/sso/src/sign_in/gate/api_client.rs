@@ -10,7 +10,7 @@ use super::authorize::{AuthorizationPurpose, authorize, check_access};
 use super::hook::{
     HookCall, HookStop, defer_for_hook, needs_login_hook, next_hook_event, run_hook,
 };
-use super::mfa::{is_exempt, is_mfa_protected, mark_exemption, missing_factors};
+use super::mfa::{is_exempt, mark_exemption, missing_factors};
 use super::{
     Authorized, Denial, LoginStart, NewSession, TicketDestination, create_session,
     take_first_ticket,
@@ -176,11 +176,7 @@ async fn verify_code(
     service: Option<&str>,
 ) -> Result<FactorProof, ApiLoginError> {
     let (user_name, request_id) = (Some(user.name.as_str()), &context.client.request_id);
-    let factors = context
-        .sso
-        .factors
-        .as_ref()
-        .ok_or(ApiLoginError::Unavailable)?;
+    let factors = &context.sso.factors;
     let record = factors.load_record(&user.name).map_err(|error| {
         tracing::warn!(%error, "a second factor cannot be checked");
         ApiLoginError::Unavailable
@@ -319,7 +315,7 @@ impl ApiLogin {
     pub fn into_profile(self, context: &RequestContext<'_>) -> Result<UserProfile, Denial> {
         let mut user = self.principal;
         let has_unused_factor = self.ownership != RecordOwnership::OtherUser
-            && is_mfa_protected(context.sso, &user.name)
+            && context.sso.factors.is_protected(&user.name)
             && !user.login.has_verified_factor();
         let missing = missing_factors(context, None, &user);
 

@@ -46,14 +46,14 @@ pub enum HookStop {
 
 /// Counts the hook's verdicts.
 #[derive(Debug)]
-pub struct HookMetrics(IntCounterVec);
+pub(in crate::sign_in) struct HookMetrics(IntCounterVec);
 
 impl HookMetrics {
     /// Registers the counter.
     ///
     /// # Errors
     /// Fails if a metric is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(in crate::sign_in) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let verdicts = IntCounterVec::new(
             Opts::new(
                 "castor_hook_verdicts_total",
@@ -166,13 +166,8 @@ pub(in crate::sign_in) fn factors_digest(
     context: &RequestContext<'_>,
     user: &UserName,
 ) -> Option<String> {
-    match context.sso.factors.as_ref() {
-        Some(factors) => factors
-            .load_record(user)
-            .ok()
-            .map(|record| record.fingerprint()),
-        None => Some(String::new()),
-    }
+    let record = context.sso.factors.load_record(user).ok()?;
+    Some(record.fingerprint())
 }
 
 /// Returns whether the hook must be called before a session gets a ticket for a service.

@@ -21,7 +21,7 @@ use castor_services::factor_policy::{
 };
 use castor_services::factors::Factor;
 use castor_services::rules::is_listed_or_wildcard;
-use castor_user::{LoginMethod, User, UserName};
+use castor_user::{LoginMethod, User};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -108,7 +108,7 @@ pub(in crate::sign_in) fn missing_factors(
     };
     if rule.factors.is_empty()
         && (policy.require_if_enrolled || may_be_misread())
-        && is_mfa_protected(context.sso, &principal.name)
+        && context.sso.factors.is_protected(&principal.name)
     {
         rule = MfaRequirement {
             factors: Factor::ALL.to_vec(),
@@ -140,7 +140,7 @@ pub(in crate::sign_in) fn missing_factors(
     if required.contains(&Factor::Duo)
         && distrusts_duo
         && reason != MfaReason::Definition
-        && is_mfa_protected(context.sso, &principal.name)
+        && context.sso.factors.is_protected(&principal.name)
     {
         required = without_duo(&required);
     }
@@ -177,7 +177,7 @@ fn global_requirement(
         && !rule.factors.contains(&Factor::Duo)
         && has_duo(&config)
         && service.is_some_and(is_account_page)
-        && !is_mfa_protected(context.sso, &principal.name)
+        && !context.sso.factors.is_protected(&principal.name)
     {
         rule.factors.push(Factor::Duo);
     }
@@ -230,12 +230,6 @@ pub(in crate::sign_in) fn duo_fails_open(
         && !policy.asserts_mfa
 }
 
-/// Returns whether the user has a factor or an enrollment code.
-pub(in crate::sign_in) fn is_mfa_protected(sso: &Sso, user: &UserName) -> bool {
-    let factors = sso.factors.as_ref();
-    factors.is_some_and(|factors| factors.is_protected(user))
-}
-
 /// Records whether the login is exempt from `factors.demanded_of`.
 pub(in crate::sign_in) fn mark_exemption(context: &RequestContext<'_>, user: &mut User) {
     let is_exempt = is_exempt(context)
@@ -281,7 +275,7 @@ pub(in crate::sign_in) fn days_until_mfa_required(sso: &Sso, principal: &User) -
     }
 
     let accepted = factors_to_enroll(&config, principal);
-    let record = sso.factors.as_ref()?.load_record(&principal.name).ok()?;
+    let record = sso.factors.load_record(&principal.name).ok()?;
     (!accepted.is_empty() && !record.can_satisfy(&accepted)).then_some(remaining_ms / DAY_MS)
 }
 

@@ -40,7 +40,8 @@ pub use api_client::{
 };
 pub use authorize::Authorized;
 pub use denial::Denial;
-pub use hook::{HOOK_FEATURE, HookMetrics, HookStop};
+pub(super) use hook::HookMetrics;
+pub use hook::{HOOK_FEATURE, HookStop};
 pub use identifier::check_identifier;
 pub use mfa::{factors_to_enroll, has_duo, may_enroll};
 pub use password_write::{FinishedWrite, WriteOutcome};
@@ -66,8 +67,8 @@ pub(super) use create::{
 };
 pub(super) use hook::{HookCall, defer_for_hook, factors_digest, next_hook_event, run_hook};
 pub(super) use mfa::{
-    can_add_factor, days_until_mfa_required, duo_fails_open, factor_time, is_mfa_protected,
-    is_site, mark_exemption, missing_factors, principal_for_request, requested_factors,
+    can_add_factor, days_until_mfa_required, duo_fails_open, factor_time, is_site, mark_exemption,
+    missing_factors, principal_for_request, requested_factors,
 };
 pub(super) use password_write::{KeptSession, PasswordWrite, WriteKind, WriteWatcher};
 pub(super) use reset::{

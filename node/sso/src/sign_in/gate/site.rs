@@ -61,10 +61,8 @@ pub async fn authorize_site(
         .definition(site.service, &mut DefinitionReport::default())
         .ok_or(Denial::ServiceClosed)?;
     // The session that enrolled the user's first factor may continue without verifying it.
-    if site.id == ACCOUNT.id
-        && let Some(factors) = &context.sso.factors
-    {
-        let record = factors.load_record(&session.tgt.principal.name);
+    if site.id == ACCOUNT.id {
+        let record = context.sso.factors.load_record(&session.tgt.principal.name);
         service.factors.require_if_enrolled =
             !record.is_ok_and(|record| record.is_editable_without_mfa(&session.key()));
     }

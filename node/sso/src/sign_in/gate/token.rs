@@ -277,8 +277,7 @@ impl<'a> TokenUse<'a> {
         self.client.check_generation(self.context, origin)?;
         let revoked_at = sso
             .consents
-            .as_ref()
-            .and_then(|consents| consents.revoked_at(&login.tgt.principal, self.client.id()));
+            .revoked_at(&login.tgt.principal, self.client.id());
         let granted_at = origin.earliest_date(sso.tickets.to_wall_time(origin.issued_at));
         if revoked_at.is_some_and(|revoked_at| granted_at <= revoked_at) {
             return Err(Denial::ConsentRevoked);

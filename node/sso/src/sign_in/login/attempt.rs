@@ -20,7 +20,7 @@ use super::authenticated::{AuthenticatedLogin, Interstitial, LoginOptions};
 use super::request::LoginRequest;
 use super::session::live_session;
 use crate::factors::kinds::{self, ChallengeSeed, FactorKind};
-use crate::factors::{EnrollmentCode, MfaManager, MfaRecord};
+use crate::factors::{EnrollmentCode, MfaRecord};
 use crate::sign_in::Sso;
 use crate::sign_in::gate::{
     LoginStart, accepts_session, check_revocation, missing_factors, principal_for_request,
@@ -289,8 +289,10 @@ pub(super) async fn store_mfa_attempt(
 /// the deadline.
 pub(super) fn login_start(sso: &Sso, pending: &PendingMfa) -> LoginStart {
     pending.start.unwrap_or_else(|| {
-        let factors = sso.factors.as_ref().filter(|_| pending.setup.is_none());
-        let record = factors.and_then(|factors| factors.load_record(&pending.user.name).ok());
+        let record = match pending.setup {
+            Some(_) => None,
+            None => sso.factors.load_record(&pending.user.name).ok(),
+        };
         let lifetime_ms = record.map_or(ENROLLMENT_LIFETIME.as_secs() * 1000, |record| {
             pending.lifetime_ms(&record)
         });
@@ -400,17 +402,11 @@ pub(super) fn attempt_cookie(value: &str) -> Option<HeaderValue> {
 pub(super) fn load_mfa_record(
     context: &RequestContext<'_>,
     user: &UserName,
-) -> Result<(MfaManager, MfaRecord), Box<Response>> {
-    let factors = context.sso.factors.as_ref();
-    let loaded = factors.map(|factors| (factors.clone(), factors.load_record(user)));
-    match loaded {
-        Some((factors, Ok(record))) => Ok((factors, record)),
-        Some((_, Err(error))) => {
-            tracing::warn!(%error, "a second factor cannot be checked");
-            Err(Box::new(context.error(ErrorPageKind::NotReady)))
-        }
-        None => Err(Box::new(context.error(ErrorPageKind::NotReady))),
-    }
+) -> Result<MfaRecord, Box<Response>> {
+    context.sso.factors.load_record(user).map_err(|error| {
+        tracing::warn!(%error, "a second factor cannot be checked");
+        Box::new(context.error(ErrorPageKind::NotReady))
+    })
 }
 
 /// Returns whether the browser already has a session of this user that meets the MFA

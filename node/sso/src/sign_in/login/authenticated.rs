@@ -3,9 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::factors::record::MAX_LOGIN_AGE_MS;
-use crate::sign_in::gate::{
-    LoginStart, factor_time, has_duo, is_mfa_protected, principal_for_request,
-};
+use crate::sign_in::gate::{LoginStart, factor_time, has_duo, principal_for_request};
 use crate::sign_in::request::RequestContext;
 use castor_authn::ExpiryWarning;
 use castor_cluster::tickets::{PreviousSession, Session};
@@ -119,7 +117,7 @@ pub(super) fn login_from_session(
         .millis_since(tgt.authentication_time().unwrap_or(TicketTime::ZERO));
     if age > MAX_LOGIN_AGE_MS
         && !has_duo(&context.sso.config.load())
-        && !is_mfa_protected(context.sso, &tgt.principal.name)
+        && !context.sso.factors.is_protected(&tgt.principal.name)
     {
         return None;
     }

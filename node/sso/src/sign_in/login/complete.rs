@@ -135,10 +135,8 @@ fn set_session_cookies(
 }
 
 fn bind_verified_factor(sso: &Sso, user: &User) {
-    if let Some(factors) = &sso.factors
-        && user.login.has_local_factor()
-    {
-        bind_mfa_owner(sso, factors, user);
+    if user.login.has_local_factor() {
+        bind_mfa_owner(sso, user);
     }
 }
 

@@ -34,16 +34,15 @@ pub(super) async fn missing_consent(
     if !context.sso.tickets.all_support_format(CONSENT_FEATURE) {
         return None;
     }
-    let has_consent = match &context.sso.consents {
-        Some(consents) if !request.force_prompt => {
-            let account = async {
-                let result = timeout(CONSENT_TIMEOUT, resolve_account_id(context.sso, user)).await;
-                result.unwrap_or(AccountId::Unknown)
-            };
-            Box::pin(consents.covers(user, &request, account)).await
-        }
-        _ => false,
+    if request.force_prompt {
+        return Some(request);
+    }
+
+    let account = async {
+        let result = timeout(CONSENT_TIMEOUT, resolve_account_id(context.sso, user)).await;
+        result.unwrap_or(AccountId::Unknown)
     };
+    let has_consent = Box::pin(context.sso.consents.covers(user, &request, account)).await;
     (!has_consent).then_some(request)
 }
 
@@ -67,9 +66,7 @@ pub(super) async fn record_consent(
         Some(user_name.as_str()),
         format!("{service}: {names}"),
     );
-    let Some(consents) = context.sso.consents.clone() else {
-        return;
-    };
+    let consents = context.sso.consents.clone();
     let consent = request.to_consent(context.sso.tickets.wall_now());
     let (user_name, authn) = (user_name.to_owned(), context.sso.authn.clone());
     let id = user.login.account_id.id().map(str::to_owned);

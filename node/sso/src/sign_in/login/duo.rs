@@ -15,8 +15,8 @@ use crate::factors::MfaRecord;
 use crate::factors::kinds::duo::client::{DuoApi, DuoError};
 use crate::factors::metrics::DuoOutcome;
 use crate::sign_in::gate::{duo_fails_open, missing_factors};
+use crate::sign_in::refused_factor;
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::{Sso, refused_factor};
 use castor_audit::{AuditAction, RefusalDetails};
 use castor_cluster::tickets::PreviousSession;
 use castor_oidc::duo::MAX_STATE_CHARS;
@@ -77,7 +77,7 @@ pub(super) async fn render_duo_redirect(
     if state.len() + duo_state.execution.len() <= MAX_STATE_CHARS {
         state.push_str(&duo_state.execution);
     }
-    count_duo(context.sso, DuoOutcome::Redirected);
+    context.sso.factors.count_duo(DuoOutcome::Redirected);
     let page = DuoPage::Forward(api.authorization_url(duo_state.prompt(), &state));
     context.page(
         StatusCode::OK,
@@ -131,14 +131,11 @@ pub(super) async fn render_duo_failure(
         message,
         cause,
     );
-    count_duo(
-        context.sso,
-        match failure {
-            DuoFailure::Denied => DuoOutcome::Denied,
-            DuoFailure::Unreachable => DuoOutcome::Down,
-            DuoFailure::ProtocolError | DuoFailure::MissingUserName => DuoOutcome::Failed,
-        },
-    );
+    context.sso.factors.count_duo(match failure {
+        DuoFailure::Denied => DuoOutcome::Denied,
+        DuoFailure::Unreachable => DuoOutcome::Down,
+        DuoFailure::ProtocolError | DuoFailure::MissingUserName => DuoOutcome::Failed,
+    });
     pending.tries += 1;
     if pending.tries >= MAX_FAILURES {
         return render_login_form(
@@ -176,10 +173,4 @@ pub(super) async fn render_duo_failure(
     let mut response = context.page(failure.status(), &Page::Duo(Box::new(page)), &csp);
     set_cookie(&mut response, cookie);
     response
-}
-
-pub(super) fn count_duo(sso: &Sso, outcome: DuoOutcome) {
-    if let Some(factors) = &sso.factors {
-        factors.count_duo(outcome);
-    }
 }

@@ -6,7 +6,7 @@ use super::attempt::{
     DuoState, PendingMfa, has_completed_mfa, load_mfa_record, login_from_attempt, step_up_session,
     take_mfa_attempt,
 };
-use super::duo::{DuoLogin, SEPARATOR, count_duo, handle_duo_error};
+use super::duo::{DuoLogin, SEPARATOR, handle_duo_error};
 use super::pages::{render_login_form, render_ticket_error};
 use super::request::restore_login_request;
 use super::reset;
@@ -82,12 +82,12 @@ async fn complete_duo_login(
     if pending.is_step_up && previous_session.is_none() {
         return render_login_form(context, &request, None, "");
     }
-    let (factors, record) = match load_mfa_record(context, &pending.user.name) {
-        Ok(loaded) => loaded,
+    let record = match load_mfa_record(context, &pending.user.name) {
+        Ok(record) => record,
         Err(refusal) => return *refusal,
     };
     let config = context.sso.config.load_full();
-    let Some(api) = factors.duo(&config, &context.sso.outbound) else {
+    let Some(api) = context.sso.factors.duo(&config, &context.sso.outbound) else {
         return context.error(ErrorPageKind::NotFound);
     };
     let login = DuoLogin {
@@ -109,7 +109,7 @@ async fn complete_duo_login(
         Some(login.pending.user.name.as_str()),
         message,
     );
-    count_duo(context.sso, DuoOutcome::Allowed);
+    context.sso.factors.count_duo(DuoOutcome::Allowed);
     auth.principal
         .login
         .set_duo_factor(&config.factors.duo.id, DuoConfig::ID);

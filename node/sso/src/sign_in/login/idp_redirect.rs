@@ -12,9 +12,7 @@ use super::methods::{offered_providers, offers_password, requires_fresh_login};
 use super::pages::render_login_form;
 use super::request::{LoginRequest, MethodSelection, seal_flow};
 use crate::factors::record::MAX_LOGIN_AGE_MS;
-use crate::sign_in::gate::{
-    has_duo, is_mfa_protected, mark_exemption, missing_factors, principal_for_request,
-};
+use crate::sign_in::gate::{has_duo, mark_exemption, missing_factors, principal_for_request};
 use crate::sign_in::idp::{
     LOGGED_OUT_COOKIE, clear_logged_out_cookie, open_remote_session, provider_title, send_browser,
 };
@@ -117,7 +115,7 @@ pub(super) fn required_follow_up(
     mark_exemption(context, &mut user);
     let service = request.service();
     if missing_factors(context, service, &user).is_empty()
-        || is_mfa_protected(context.sso, &user.name)
+        || context.sso.factors.is_protected(&user.name)
     {
         return FollowUpRequest::NotNeeded;
     }
@@ -221,5 +219,5 @@ fn mfa_contexts(
 ) -> Option<Vec<String>> {
     let service = request.service();
     let contexts = provider.contexts_for(&missing_factors(context, service, user));
-    (!contexts.is_empty() && !is_mfa_protected(context.sso, &user.name)).then_some(contexts)
+    (!contexts.is_empty() && !context.sso.factors.is_protected(&user.name)).then_some(contexts)
 }

@@ -332,8 +332,10 @@ fn is_factor_still_valid(context: &RequestContext<'_>, user: &User) -> bool {
     }
     match login.factor_proof() {
         Some(FactorProof::BypassCode { expires_at }) => load_mfa_record(context, &user.name)
-            .is_ok_and(|(factors, record)| {
-                factors
+            .is_ok_and(|record| {
+                context
+                    .sso
+                    .factors
                     .active_bypass_code(&record)
                     .is_some_and(|code| code.until == expires_at)
             }),

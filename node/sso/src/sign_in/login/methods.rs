@@ -160,8 +160,8 @@ pub(super) fn passkey_view(
     // A reauthentication offers only the current user's passkeys. Any other user has to enter a
     // password.
     let mut credentials = Vec::new();
-    if let Some((user, factors)) = request.user.as_ref().zip(sso.factors.as_ref()) {
-        let keys = factors.load_record(user).ok()?.keys.into_iter();
+    if let Some(user) = &request.user {
+        let keys = sso.factors.load_record(user).ok()?.keys.into_iter();
         credentials.extend(keys.filter(|key| key.is_passkey).map(|key| key.credential));
         credentials.first()?;
     }
@@ -204,8 +204,8 @@ pub(super) fn offers_passkey(
         && context
             .sso
             .factors
-            .as_ref()
-            .is_some_and(|factors| factors.load_record(&user.name).is_ok_and(can_enroll))
+            .load_record(&user.name)
+            .is_ok_and(can_enroll)
 }
 
 pub(super) fn accepts_passkey(sso: &Sso, request: &LoginRequest) -> bool {
@@ -235,7 +235,5 @@ pub fn is_on_shared_computer(context: &RequestContext<'_>) -> bool {
 /// Returns whether passkeys can be used. All nodes must support them, because an older node would
 /// drop the passkey flag from records.
 fn passkeys_enabled(sso: &Sso) -> bool {
-    sso.config.load().passkeys.is_enabled()
-        && sso.factors.is_some()
-        && sso.tickets.all_support_format(PASSKEYS_FEATURE)
+    sso.config.load().passkeys.is_enabled() && sso.tickets.all_support_format(PASSKEYS_FEATURE)
 }

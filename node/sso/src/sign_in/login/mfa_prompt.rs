@@ -95,22 +95,13 @@ pub(super) async fn prompt_or_enroll(
             ));
         }
     }
-    count_mfa_prompt(
-        context.sso,
-        match pending.setup {
-            Some(_) => MfaPromptOutcome::Enrollment,
-            None => MfaPromptOutcome::Prompted,
-        },
-    );
+    context.sso.factors.count_prompt(match pending.setup {
+        Some(_) => MfaPromptOutcome::Enrollment,
+        None => MfaPromptOutcome::Prompted,
+    });
     let mut response = render_mfa_prompt(context, request, pending, record, None).await;
     set_cookie(&mut response, attempt_cookie(browser_cookie));
     response
-}
-
-pub(super) fn count_mfa_prompt(sso: &Sso, outcome: MfaPromptOutcome) {
-    if let Some(factors) = &sso.factors {
-        factors.count_prompt(outcome);
-    }
 }
 
 /// Returns whether the user's session is sufficient without the factor that is being enrolled.
@@ -139,7 +130,7 @@ fn refuse_without_factor(
         message,
         details,
     );
-    count_mfa_prompt(context.sso, MfaPromptOutcome::Blocked);
+    context.sso.factors.count_prompt(MfaPromptOutcome::Blocked);
     render_factor_notice(context, request, notice)
 }
 
@@ -158,7 +149,7 @@ fn refuse_without_duo(
         message,
         details,
     );
-    count_mfa_prompt(context.sso, MfaPromptOutcome::Blocked);
+    context.sso.factors.count_prompt(MfaPromptOutcome::Blocked);
     render_factor_notice(context, request, FactorNotice::NoDuo)
 }
 
@@ -248,8 +239,7 @@ pub(super) fn prompt_status(failure: Option<FactorFailure>) -> StatusCode {
 }
 
 pub(super) fn has_bypass_code(sso: &Sso, record: &MfaRecord) -> bool {
-    let factors = sso.factors.as_ref();
-    factors.is_some_and(|factors| factors.active_bypass_code(record).is_some())
+    sso.factors.active_bypass_code(record).is_some()
 }
 
 /// Returns the template values for each factor. They are empty unless the factor is accepted

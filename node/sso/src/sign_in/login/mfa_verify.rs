@@ -139,8 +139,9 @@ async fn verify_mfa_form(
     previous_session: Option<PreviousSession>,
     browser_cookie: &str,
 ) -> Response {
-    let (factors, record) = match load_mfa_record(context, &pending.user.name) {
-        Ok(loaded) => loaded,
+    let factors = &context.sso.factors;
+    let record = match load_mfa_record(context, &pending.user.name) {
+        Ok(record) => record,
         Err(refusal) => return *refusal,
     };
     let factor = form.factor.unwrap_or(Factor::Totp);
@@ -160,7 +161,7 @@ async fn verify_mfa_form(
     {
         return render_denial(context, request, user.name.as_str(), &denial);
     }
-    let result = verify_factor(context, &factors, &record, &pending, factor, &form).await;
+    let result = verify_factor(context, factors, &record, &pending, factor, &form).await;
     notify_code_result(
         context,
         &record,
@@ -175,13 +176,13 @@ async fn verify_mfa_form(
             let verified = VerifiedFactor {
                 factor,
                 // *Security*: a trusted browser would outlast the bypass code.
-                remember: (form.remember && bypass_expiry.is_none()).then_some(&factors),
+                remember: (form.remember && bypass_expiry.is_none()).then_some(factors),
                 previous_session,
-                interstitial: recovery_code_notice(context.sso, request, &factors, &record, &form),
+                interstitial: recovery_code_notice(context.sso, request, factors, &record, &form),
                 bypass_expiry,
             };
             let tickets = &context.sso.tickets;
-            let codes = find_unsaved_codes(tickets, &factors, &record, &pending, browser_cookie);
+            let codes = find_unsaved_codes(tickets, factors, &record, &pending, browser_cookie);
             // A user who enters one of the codes has saved them.
             let codes = codes.filter(|_| RecoveryCode::parse(&form.text).is_none());
             accept_factor(context, request, pending, verified, codes).await
@@ -196,7 +197,7 @@ async fn verify_mfa_form(
             pending.enrollment_code.clone_from(&record.enrollment_code);
             render_mfa_prompt(context, request, pending, &record, None).await
         }
-        _ => reject_factor(context, request, pending, &factors, &record, &form, result).await,
+        _ => reject_factor(context, request, pending, factors, &record, &form, result).await,
     }
 }
 
@@ -234,8 +235,9 @@ async fn complete_enrollment(
     if let Err(denial) = recheck_account(context, user, &pending.handler, start, is_step_up).await {
         return render_denial(context, request, user.name.as_str(), &denial);
     }
-    let (factors, mut record) = match load_mfa_record(context, &user.name) {
-        Ok(loaded) => loaded,
+    let factors = &context.sso.factors;
+    let mut record = match load_mfa_record(context, &user.name) {
+        Ok(record) => record,
         Err(refusal) => return *refusal,
     };
     if !factors.has_recovery_codes(&record, &unsaved.codes) {
@@ -256,7 +258,7 @@ async fn complete_enrollment(
     };
     let verified = VerifiedFactor {
         factor,
-        remember: unsaved.remember.then_some(&factors),
+        remember: unsaved.remember.then_some(factors),
         previous_session,
         interstitial: None,
         bypass_expiry: None,

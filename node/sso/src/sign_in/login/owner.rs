@@ -3,7 +3,7 @@
 //! A renamed user's factors are still under the old name. A user who is given a previously used
 //! name must neither inherit its factors nor enroll new ones as if there were none.
 
-use crate::factors::{MfaManager, RecordOwnership};
+use crate::factors::RecordOwnership;
 use crate::sign_in::Sso;
 use crate::sign_in::gate::{is_site, may_share_record, mfa_ownership, missing_factors};
 use crate::sign_in::request::RequestContext;
@@ -72,7 +72,9 @@ pub(super) fn required_factors(
 
 /// Binds the record to the user's account id in the background, after a factor was verified or
 /// enrolled.
-pub fn bind_mfa_owner(sso: &Sso, factors: &MfaManager, user: &User) {
+pub fn bind_mfa_owner(sso: &Sso, user: &User) {
+    let factors = &sso.factors;
+
     // After an upgrade, every first login binds a record, so concurrency is limited. Without a
     // permit, the record is bound at a later login.
     let Some(permit) = factors.try_acquire_binding_permit() else {

@@ -90,15 +90,16 @@ pub(super) async fn accept_passkey(
     form: &PasskeyForm,
     options: LoginOptions,
 ) -> Response {
-    let factors = context.sso.factors.as_ref();
-    let Some(factors) = factors.filter(|_| accepts_passkey(context.sso, request)) else {
+    if !accepts_passkey(context.sso, request) {
         return render_login_form(
             context,
             request,
             Some(LoginFailure::Passkey(PasskeyFailure::PasswordRequired)),
             "",
         );
-    };
+    }
+
+    let factors = &context.sso.factors;
     context.audit(AuditAction::AuthenticationEventTriggered, None, "passkey");
     let denial = match authenticate_passkey(context, factors, form).await {
         Ok(account) => {

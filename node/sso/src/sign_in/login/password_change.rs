@@ -18,8 +18,7 @@ use crate::sign_in::credentials::{
     CredentialResult, change_password, to_form_error, verify_credentials,
 };
 use crate::sign_in::gate::{
-    LoginStart, PasswordWrite, WriteKind, WriteOutcome, find_revocation, has_duo, is_mfa_protected,
-    mfa_ownership,
+    LoginStart, PasswordWrite, WriteKind, WriteOutcome, find_revocation, has_duo, mfa_ownership,
 };
 use crate::sign_in::own_password::notify_change;
 use crate::sign_in::request::{RequestContext, set_cookie, set_retry_after};
@@ -303,7 +302,7 @@ async fn authorize_by_session(
 async fn may_have_factor(sso: &Sso, user: &User, handler: &str) -> bool {
     // This comes first, because it moves the factors of a renamed user.
     mfa_ownership(sso, user, handler).await != RecordOwnership::Own
-        || is_mfa_protected(sso, &user.name)
+        || sso.factors.is_protected(&user.name)
         || has_duo(&sso.config.load())
 }
 

@@ -11,12 +11,12 @@ use super::attempt::{
 use super::authenticated::{AuthenticatedLogin, Interstitial, login_from_session};
 use super::complete::establish_session;
 use super::duo::{
-    DuoLogin, check_duo_health, count_duo, handle_duo_error, may_skip_duo, render_duo_failure,
+    DuoLogin, check_duo_health, handle_duo_error, may_skip_duo, render_duo_failure,
     render_duo_redirect,
 };
 use super::idp_redirect::recheck_upstream_login;
 use super::interrupt::{InterruptProgress, InterruptedStep, handle_hook_stop, suspend_login};
-use super::mfa_prompt::{count_mfa_prompt, prompt_or_enroll, require_ownership, usable_factors};
+use super::mfa_prompt::{prompt_or_enroll, require_ownership, usable_factors};
 use super::owner::required_factors;
 use super::pages::{render_denial, render_login_form};
 use super::request::LoginRequest;
@@ -81,7 +81,7 @@ pub(super) async fn start_enrollment(
         return *refusal;
     }
     match load_mfa_record(context, &auth.principal.name) {
-        Ok((_, record)) => {
+        Ok(record) => {
             let mut required = factors_to_enroll(&context.sso.config.load(), &auth.principal);
             if required.is_empty() {
                 required = Factor::BUILT_IN.to_vec();
@@ -116,7 +116,7 @@ async fn require_second_factor(
         return Ok(auth);
     }
     require_ownership(context, request, user_name.as_str(), ownership)?;
-    let (_, record) = load_mfa_record(context, user_name)?;
+    let record = load_mfa_record(context, user_name)?;
     let policy = service.map(|service| &service.factors);
     if policy.is_none_or(|policy| !policy.ignore_trusted_browser)
         && let Some(factor) = trusted_browser_factor(context, &record, &required)
@@ -124,7 +124,10 @@ async fn require_second_factor(
         auth.principal
             .login
             .set_factor(&factor, FactorProof::TrustedBrowser);
-        count_mfa_prompt(context.sso, MfaPromptOutcome::TrustedBrowser);
+        context
+            .sso
+            .factors
+            .count_prompt(MfaPromptOutcome::TrustedBrowser);
         return Ok(auth);
     }
     Err(Box::new(
@@ -149,7 +152,7 @@ async fn start_mfa(
     let mut pending = PendingMfa::new(auth, &required, &binding, record);
     pending.deadline = Some(context.sso.tickets.now() + pending.lifetime_ms(record));
     if pending.accepts(Factor::Duo) && !record.can_satisfy(&required) {
-        count_mfa_prompt(context.sso, MfaPromptOutcome::Prompted);
+        context.sso.factors.count_prompt(MfaPromptOutcome::Prompted);
         let login = DuoLogin {
             request,
             pending,
@@ -166,8 +169,7 @@ async fn start_mfa(
 /// Redirects the browser to Duo, or applies the failure mode if the health check fails.
 pub(super) async fn redirect_to_duo(context: &RequestContext<'_>, login: DuoLogin<'_>) -> Response {
     let config = context.sso.config.load_full();
-    let factors = context.sso.factors.as_ref();
-    let Some(api) = factors.and_then(|factors| factors.duo(&config, &context.sso.outbound)) else {
+    let Some(api) = context.sso.factors.duo(&config, &context.sso.outbound) else {
         return context.error(ErrorPageKind::NotReady);
     };
     let (request, duo) = (login.request, &config.factors.duo);
@@ -212,7 +214,7 @@ async fn continue_without_duo(
         Some(principal.name.as_str()),
         message,
     );
-    count_duo(context.sso, DuoOutcome::Bypassed);
+    context.sso.factors.count_duo(DuoOutcome::Bypassed);
     complete_login(context, request, auth).await
 }
 

@@ -352,7 +352,7 @@ impl MfaManager {
             .map_err(EnrollmentError::Webauthn)?;
         let (documents, own_record_id) = (self.documents.clone(), record_id(user));
         let id = credential.id.clone();
-        let search = tokio::task::spawn_blocking(move || {
+        let search = castor_util::blocking::spawn(move || {
             is_enrolled_by_other_user(&documents, &own_record_id, &id)
         });
         let is_taken = search.await.unwrap_or(true);

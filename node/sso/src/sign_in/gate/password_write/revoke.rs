@@ -7,7 +7,6 @@ use castor_proto::time::TicketTime;
 use tokio::task::JoinSet;
 
 use super::record::{PasswordWrite, WriteKind, WriteOutcome, WriteStage};
-use crate::factors::MfaManager;
 use crate::mail::{AccountEvent, Notification, NotificationOrigin};
 use crate::sign_in::Sso;
 use crate::sign_in::gate::revocation::{CLOCK_SKEW_MS, LoginRevocation};
@@ -118,10 +117,9 @@ impl PasswordWrite {
     }
 
     async fn notify_unconfirmed(&self, sso: &Sso) {
-        let mailer = sso.factors.as_ref().and_then(MfaManager::mail);
-        let Some(mailer) = mailer.filter(|_| sso.config.load().mail.server.is_some()) else {
+        if sso.config.load().mail.server.is_none() {
             return;
-        };
+        }
         let found = sso.authn.look_up_user(self.user.as_str()).await;
         let Some((account, handler)) = found.filter(|(account, _)| account.name == self.user)
         else {
@@ -139,7 +137,9 @@ impl PasswordWrite {
                 request_id: self.request_id.clone(),
             }),
         };
-        mailer.notify_password_change(notification, address);
+        sso.factors
+            .mail()
+            .notify_password_change(notification, address);
     }
 
     pub(in crate::sign_in) fn audit_missing_mail(&self, sso: &Sso) {
@@ -154,14 +154,8 @@ impl PasswordWrite {
 
     /// Returns whether no browser is left that became trusted by `until`.
     pub(super) async fn revoke_browsers(&self, sso: &Sso, until: TicketTime) -> bool {
-        match &sso.factors {
-            Some(factors) => {
-                factors
-                    .revoke_trusted_browsers(&self.user, sso.replica.to_wall_time(until))
-                    .await
-            }
-            None => true,
-        }
+        let until = sso.replica.to_wall_time(until);
+        sso.factors.revoke_trusted_browsers(&self.user, until).await
     }
 
     /// Ends the sessions of logins up to `until`. Returns whether every peer has confirmed that.
@@ -196,10 +190,7 @@ impl PasswordWrite {
             return sessions;
         }
         // A directory ignores case. In another source, such a name may belong to someone else.
-        let record = sso
-            .factors
-            .as_ref()
-            .and_then(|factors| factors.load_record(&self.user).ok());
+        let record = sso.factors.load_record(&self.user).ok();
         let mut spellings = BTreeSet::from([self.user.as_str().to_lowercase()]);
         spellings.extend(record.map(|record| record.user.to_string()));
         spellings.remove(self.user.as_str());

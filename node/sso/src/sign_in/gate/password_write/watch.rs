@@ -32,30 +32,8 @@ const MAX_SWEEP_POLLS: u32 = 24 * 3_600;
 #[derive(Debug, Clone)]
 pub(in crate::sign_in) struct WriteWatcher {
     sso: Weak<Sso>,
-    peers: Option<PeerQueries>,
+    peers: PeerQueries,
     permits: Arc<Semaphore>,
-}
-
-impl Sso {
-    /// Starts watching the password writes of this node and its peers.
-    pub fn watch_password_writes(self: &Arc<Self>, peers: Option<PeerQueries>) {
-        let watcher = self.write_watcher.get_or_init(|| WriteWatcher {
-            sso: Arc::downgrade(self),
-            peers,
-            permits: Arc::new(Semaphore::new(MAX_WATCHED_WRITES)),
-        });
-        if let Some(peers) = &watcher.peers {
-            let sso = Weak::clone(&watcher.sso);
-            peers.register(QUERY_TOPIC, move |writer, write| {
-                if let Some(sso) = sso.upgrade()
-                    && let Some(watcher) = sso.write_watcher.get()
-                {
-                    watcher.spawn(write, Some(writer));
-                }
-                std::future::ready(())
-            });
-        }
-    }
 }
 
 impl PasswordWrite {
@@ -63,20 +41,35 @@ impl PasswordWrite {
     /// treated as unknown.
     #[boxed]
     pub(in crate::sign_in) async fn announce(&self, sso: &Sso) {
-        let Some(watcher) = sso.write_watcher.get() else {
-            return;
-        };
+        let watcher = &sso.write_watcher;
         watcher.spawn(self.clone(), None);
-        if let Some(peers) = &watcher.peers {
-            // A peer that does not answer must not prevent the write.
-            peers
-                .query_all::<()>(QUERY_TOPIC, self, QUERY_TIMEOUT)
-                .await;
-        }
+
+        // A peer that does not answer must not prevent the write.
+        watcher
+            .peers
+            .query_all::<()>(QUERY_TOPIC, self, QUERY_TIMEOUT)
+            .await;
     }
 }
 
 impl WriteWatcher {
+    /// Creates a watcher that also receives the announcements of the peers.
+    pub(in crate::sign_in) fn new(sso: Weak<Sso>, peers: PeerQueries) -> Self {
+        let owner = Weak::clone(&sso);
+        peers.register(QUERY_TOPIC, move |writer, write| {
+            if let Some(sso) = owner.upgrade() {
+                sso.write_watcher.spawn(write, Some(writer));
+            }
+            std::future::ready(())
+        });
+
+        Self {
+            sso,
+            peers,
+            permits: Arc::new(Semaphore::new(MAX_WATCHED_WRITES)),
+        }
+    }
+
     /// `writer` is `None` for this node.
     fn spawn(&self, write: PasswordWrite, writer: Option<NodeName>) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
@@ -112,8 +105,8 @@ impl WriteWatcher {
                 return None;
             }
             unfinished += 1;
-            unreachable = match self.peers.as_ref().zip(writer.as_ref()) {
-                Some((peers, writer)) if !peers.reachable_peers().await.contains(writer) => {
+            unreachable = match &writer {
+                Some(writer) if !self.peers.reachable_peers().await.contains(writer) => {
                     unreachable + 1
                 }
                 _ => 0,

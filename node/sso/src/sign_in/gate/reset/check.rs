@@ -47,7 +47,7 @@ impl CheckedReset {
         }
         let candidate = found.map_err(ResetDenial::Account)?;
         let user = to_principal(candidate.account.clone());
-        let factors = sso.factors.clone().ok_or(ResetDenial::UnknownFactors)?;
+        let factors = sso.factors.clone();
         // *Security*: a node that is cut off may have missed an enrollment.
         if factors.is_writable() {
             factors
@@ -63,7 +63,7 @@ impl CheckedReset {
                 return Err(ResetDenial::UnknownFactors);
             }
         }
-        check_roles(sso, &factors, &user)?;
+        check_roles(sso, &user)?;
         let record = factors
             .load_record(&user.name)
             .map_err(|_| ResetDenial::UnknownFactors)?;
@@ -90,13 +90,14 @@ impl CheckedReset {
 }
 
 /// Refuses a user who has or may have a console role, unless the operator includes such users.
-pub(super) fn check_roles(sso: &Sso, factors: &MfaManager, user: &User) -> Result<(), ResetDenial> {
+pub(super) fn check_roles(sso: &Sso, user: &User) -> Result<(), ResetDenial> {
     let config = sso.config.load();
     let console = &config.console;
     if config.authn.reset.include_console_users {
         return Ok(());
     }
-    let from_idps = factors
+    let from_idps = sso
+        .factors
         .upstream_roles(&user.name)
         .map_err(|_| ResetDenial::UnknownRoles)?;
     let mut entries = console

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::check::check_roles;
 use super::state::{LinkRequest, ResetDenial, ResetState, ResetTickets};
-use crate::factors::MfaManager;
 use crate::mail::{AccountEvent, ResetLinkMail};
 use crate::sign_in::Sso;
 use crate::sign_in::factor_mail::build_notification;
@@ -74,16 +73,11 @@ async fn issue_link(
     request: LinkRequest,
 ) -> Result<(), ResetDenial> {
     let (sso, config) = (context.sso, context.sso.config.load_full());
-    let factors = sso.factors.as_ref();
-    let (Some(factors), Some(mailer), Some(public_url)) = (
-        factors,
-        factors.and_then(MfaManager::mail),
-        &config.http.public_url,
-    ) else {
+    let Some(public_url) = &config.http.public_url else {
         return Err(ResetDenial::Account(ResetRefusal::Unsupported));
     };
     let user = to_principal(candidate.account);
-    check_roles(sso, factors, &user)?;
+    check_roles(sso, &user)?;
     if !sso.throttle.admit_reset_link(&user.name).await {
         return Err(ResetDenial::Throttled);
     }
@@ -109,7 +103,7 @@ async fn issue_link(
         context.locale_query(),
         state.seal(sso)
     );
-    mailer.send_reset_link(
+    sso.factors.mail().send_reset_link(
         build_notification(
             context,
             &user.name,

@@ -194,13 +194,12 @@ fn report_write(context: &RequestContext<'_>, reset: &CheckedReset, outcome: Wri
     };
     let (user, candidate) = (&reset.user.name, &reset.candidate);
     context.audit(action, Some(user.as_str()), "reset");
-    if let Some(mailer) = reset.factors.mail() {
-        let notification = build_notification(
-            context,
-            user,
-            &candidate.account.principal.attributes,
-            event,
-        );
-        mailer.notify_password_change(notification, Some(candidate.address.clone()));
-    }
+    let mailer = reset.factors.mail();
+    let notification = build_notification(
+        context,
+        user,
+        &candidate.account.principal.attributes,
+        event,
+    );
+    mailer.notify_password_change(notification, Some(candidate.address.clone()));
 }

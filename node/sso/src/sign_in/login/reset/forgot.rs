@@ -34,7 +34,7 @@ const MAX_LOGIN_URL_BYTES: usize = 8 << 10;
 
 /// Limits the requests that are processed after their response.
 #[derive(Debug)]
-pub struct ResetQueue {
+pub(in crate::sign_in) struct ResetQueue {
     places: Arc<Semaphore>,
     lookups: Semaphore,
 }
@@ -44,7 +44,7 @@ impl ResetQueue {
     ///
     /// # Errors
     /// Fails if the metric is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(in crate::sign_in) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let places = Arc::new(Semaphore::new(MAX_QUEUED_REQUESTS));
         let free = Arc::clone(&places);
         let queued = PullingGauge::new(

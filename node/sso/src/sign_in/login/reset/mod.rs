@@ -18,7 +18,7 @@ use crate::sign_in::Sso;
 use castor_web::paths::{PASSWORD_FORGOT, PASSWORD_RESET};
 use castor_web::routing::{get, post};
 
-pub use forgot::ResetQueue;
+pub(in crate::sign_in) use forgot::ResetQueue;
 pub(super) use steps::{DUO_STATE_PREFIX, handle_duo_callback};
 
 /// Returns the routes of a password reset.

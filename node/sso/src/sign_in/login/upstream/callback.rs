@@ -317,10 +317,10 @@ fn login_from_claims(
 /// out.
 async fn store_idp_roles(sso: &Sso, provider: &UpstreamProvider, user: &User) {
     let granted = find_upstream_roles(user, &sso.config.load());
-    if let Some(factors) = &sso.factors
-        && let Err(error) = factors
-            .store_upstream_roles(&user.name, provider.name(), &granted)
-            .await
+    if let Err(error) = sso
+        .factors
+        .store_upstream_roles(&user.name, provider.name(), &granted)
+        .await
     {
         tracing::warn!(%error, "the roles that an IdP has granted were not stored; the next login tries again");
     }

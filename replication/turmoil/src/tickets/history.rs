@@ -8,8 +8,8 @@ use castor_loadtest::history::{
     CallOp, CallOutcome, FaultPhase, HistoryHeader, HistoryLine, RecordedCall,
 };
 
-use crate::node::{BoxError, NODES, name};
-use crate::trace;
+use crate::cluster::{NODES, node_name};
+use crate::{BoxError, trace};
 
 /// The history of a run, while it is recorded.
 #[derive(Default)]
@@ -23,7 +23,6 @@ pub struct RunHistory {
     sessions: u64,
     pub calls: u64,
     pub valid: u64,
-    pub refused: u64,
     pub unanswered: u64,
 }
 
@@ -55,7 +54,6 @@ impl RunHistory {
         match (&pending.op, &outcome) {
             (_, CallOutcome::Unknown) => self.unanswered += 1,
             (CallOp::Validate { .. }, CallOutcome::Ok(_)) => self.valid += 1,
-            (CallOp::Validate { .. }, CallOutcome::Fail(_)) => self.refused += 1,
             _ => {}
         }
         let ended = (outcome != CallOutcome::Unknown).then(trace::now);
@@ -64,14 +62,14 @@ impl RunHistory {
         }
         let line = HistoryLine::Call(RecordedCall {
             process: pending.process,
-            endpoint: name(pending.node),
+            endpoint: node_name(pending.node),
             op: pending.op,
             started: pending.started_at,
             ended,
             outcome,
             attributes,
         });
-        self.push(trace::now(), line);
+        self.push(line);
     }
 
     /// Names a session that was just acknowledged.
@@ -80,16 +78,18 @@ impl RunHistory {
         format!("s{}", self.sessions)
     }
 
-    /// Records that a fault begins or ends, at this many simulated microseconds.
-    pub fn nemesis(&mut self, name: &str, phase: FaultPhase, at: u64) {
-        let name = name.to_owned();
-        self.push(at, HistoryLine::Nemesis { name, phase, at });
+    /// Records that a fault begins or ends.
+    pub fn nemesis(&mut self, name: &str, phase: FaultPhase) {
+        self.push(HistoryLine::Nemesis {
+            name: name.to_owned(),
+            phase,
+            at: trace::now(),
+        });
     }
 
-    fn push(&mut self, at: u64, line: HistoryLine) {
+    fn push(&mut self, line: HistoryLine) {
         let number = self.lines.len() as u64 + 2;
-        trace::event_at(
-            at,
+        trace::event(
             &line
                 .to_json(number)
                 .expect("a history line can be serialized"),
@@ -100,7 +100,7 @@ impl RunHistory {
     /// Returns the rules that were broken.
     pub fn check(&self) -> Result<Vec<String>, BoxError> {
         let header = HistoryLine::Header(HistoryHeader {
-            endpoints: (0..NODES).map(name).collect(),
+            endpoints: (0..NODES).map(node_name).collect(),
             ..HistoryHeader::default()
         });
         let mut text = String::new();

@@ -1,21 +1,20 @@
-//! Simulates users and services over HTTP, and checks the state at the end of a run.
+//! Simulates users and services over HTTP.
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use castor_loadtest::cas::validation::{self, ValidationResponse};
 use castor_loadtest::cas::{self, TicketResponse, form};
 use castor_loadtest::history::{CallOp, CallOutcome};
 use castor_loadtest::http::{CallError, HttpRequest, HttpResponse};
-use castor_proto::delta::Entry;
-use castor_replication::driver::Readiness;
 use http::header;
 
-use crate::client::{SimHttpClient, base_url};
+use super::history::RunHistory;
+use crate::client::{BASE_URL, SimHttpClient};
+use crate::cluster::{ClusterHandle, NODES};
 use crate::files::{PASSWORD, SERVICES, USERS, service_url};
-use crate::history::RunHistory;
-use crate::node::{NODES, TurmoilNode, sleep_ms};
-use crate::random;
+use crate::machine::random;
 use crate::trace::event;
 
 pub const CONCURRENT_USERS: usize = 24;
@@ -42,30 +41,19 @@ pub struct RunState {
     sessions: Vec<Session>,
     tickets: Vec<Ticket>,
     pub history: RunHistory,
-    /// The nodes in service, by index.
-    pub nodes: [Option<Rc<TurmoilNode>>; NODES],
-    /// What these nodes last reported: readiness, peers alive, links up.
-    pub health: [Option<NodeHealth>; NODES],
     /// Whether the load continues.
     pub load_active: bool,
     /// Whether the final phase has begun, in which every session is tried on every node.
     pub verifying: bool,
     /// The next pair of session and node to verify.
     verify_cursor: usize,
-    pub finished_users: usize,
     pub violations: Vec<String>,
 }
-
-/// Readiness, peers that gossip believes alive, links that are up.
-type NodeHealth = (Readiness, (usize, usize));
-
-/// A node that is ready and linked with all others.
-const HEALTHY: NodeHealth = (Readiness::Ready, (NODES - 1, NODES - 1));
 
 pub type SharedRunState = Rc<RefCell<RunState>>;
 
 impl RunState {
-    fn record_violation(&mut self, text: String) {
+    pub fn record_violation(&mut self, text: String) {
         event(&format!("VIOLATION {text}"));
         self.violations.push(text);
     }
@@ -96,9 +84,9 @@ impl RunState {
         });
     }
 
-    /// Whether all nodes serve and are linked with all others.
-    pub fn is_healthy(&self) -> bool {
-        self.health == [Some(HEALTHY); NODES]
+    /// Returns whether every session was tried on every node.
+    pub fn has_verified_all(&self) -> bool {
+        self.verify_cursor >= self.sessions.len() * NODES
     }
 }
 
@@ -110,9 +98,9 @@ pub struct SimUser {
 }
 
 impl SimUser {
-    pub fn new(state: SharedRunState) -> Self {
+    pub fn new(cluster: Rc<ClusterHandle>, state: SharedRunState) -> Self {
         Self {
-            client: SimHttpClient::default(),
+            client: SimHttpClient::public(cluster),
             state,
         }
     }
@@ -135,7 +123,6 @@ impl SimUser {
         while let Some((session, node)) = self.next_to_verify() {
             self.issue(node, session, service_url(0)).await;
         }
-        self.state.borrow_mut().finished_users += 1;
     }
 
     /// Returns the next session to verify, and the node to use.
@@ -153,9 +140,9 @@ impl SimUser {
         let target = service_url(random::below(SERVICES));
         let has_service = random::below(3) == 0;
         let url = if has_service {
-            cas::login_url(&base_url(node), &target)
+            cas::login_url(BASE_URL, &target)
         } else {
-            format!("{}/login", base_url(node))
+            format!("{BASE_URL}/login")
         };
         let is_wrong_password = random::below(20) == 0;
         let password = if is_wrong_password { "wrong" } else { PASSWORD };
@@ -242,7 +229,7 @@ impl SimUser {
             service: service.clone(),
         };
         let pending = self.state.borrow_mut().history.begin(node, issue);
-        let mut request = HttpRequest::get(cas::login_url(&base_url(node), &service));
+        let mut request = HttpRequest::get(cas::login_url(BASE_URL, &service));
         let cookie = session
             .cookie
             .parse()
@@ -270,7 +257,7 @@ impl SimUser {
         let Some(Ticket { id, service }) = ticket else {
             return;
         };
-        let request = HttpRequest::get(cas::validate_url(&base_url(node), &service, &id));
+        let request = HttpRequest::get(cas::validate_url(BASE_URL, &service, &id));
         let validate = CallOp::Validate {
             ticket: id,
             service,
@@ -306,7 +293,7 @@ impl SimUser {
             session: session.name,
         };
         let pending = self.state.borrow_mut().history.begin(node, logout);
-        let mut request = HttpRequest::get(format!("{}/logout", base_url(node)));
+        let mut request = HttpRequest::get(format!("{BASE_URL}/logout"));
         let cookie = session
             .cookie
             .parse()
@@ -322,7 +309,7 @@ impl SimUser {
     /// Asks whether a node is ready, as a proxy does.
     async fn probe(&mut self, node: usize) {
         let pending = self.state.borrow_mut().history.begin(node, CallOp::Probe);
-        let request = HttpRequest::get(format!("{}/actuator/health/readiness", base_url(node)));
+        let request = HttpRequest::get(format!("{BASE_URL}/actuator/health/readiness"));
         let outcome = match self.client.call(node, request).await {
             Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
             Ok(response) => CallOutcome::Fail(response.status.as_u16().to_string()),
@@ -341,59 +328,6 @@ fn session_cookie(response: &HttpResponse) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Checks what must hold when everything has healed: the rules of the history, and that all nodes
-/// are ready and have the same state.
-pub fn check_final_state(state: &SharedRunState) -> Result<(), crate::node::BoxError> {
-    let mut state = state.borrow_mut();
-    for violation in state.history.check()? {
-        state.record_violation(violation);
-    }
-    if state.verify_cursor < state.sessions.len() * NODES {
-        state.record_violation("not every session was verified".to_owned());
-    }
-    let nodes = state.nodes.clone();
-    let mut stores: Vec<Vec<Entry>> = Vec::new();
-    for (index, node) in nodes.iter().enumerate() {
-        let Some(node) = node else {
-            state.record_violation(format!("n{index} does not run"));
-            continue;
-        };
-        let health = state.health[index];
-        if health != Some(HEALTHY) {
-            state.record_violation(format!("n{index} is not healthy: {health:?}"));
-        }
-        let mut entries = Vec::new();
-        node.handle.store().visit_all(&mut |entry| {
-            entries.push(entry);
-            true
-        });
-        entries.sort_by_key(|entry| entry.key);
-        stores.push(entries);
-    }
-    for (index, pair) in stores.windows(2).enumerate() {
-        if pair[0] != pair[1] {
-            let sizes = (pair[0].len(), pair[1].len());
-            state.record_violation(format!("n{index} and n{} differ: {sizes:?}", index + 1));
-        }
-    }
-    for node in &mut state.nodes {
-        *node = None;
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stopped_node_at_end_is_detected() {
-        let state = SharedRunState::default();
-        check_final_state(&state).expect("the history can be checked");
-        let violations = &state.borrow().violations;
-        for index in 0..NODES {
-            let expected = format!("n{index} does not run");
-            assert!(violations.contains(&expected), "{expected}: {violations:?}");
-        }
-    }
+async fn sleep_ms(milliseconds: u64) {
+    tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }

@@ -13,7 +13,7 @@ use rustls::crypto::{
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use crate::random;
+use super::random;
 
 /// The server's provider, except for its random numbers.
 pub fn provider() -> Arc<CryptoProvider> {

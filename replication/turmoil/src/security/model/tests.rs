@@ -1,0 +1,231 @@
+//! Tests that the model tells violations from known defects and exceptions.
+
+use std::time::Duration;
+
+use super::verdict::{Exception, KnownDefect};
+use super::*;
+
+const ADA: UserId = 0;
+
+fn seconds(seconds: u64) -> Time {
+    Duration::from_secs(seconds)
+}
+
+fn call(at: u64, node: usize) -> Call {
+    Call {
+        started: seconds(at),
+        ended: seconds(at),
+        nodes: vec![node],
+    }
+}
+
+/// Returns a model in which the nodes have met, and a session of Ada that has worked.
+fn start() -> (Model, CredentialId) {
+    let mut model = Model::default();
+    model.timeline.meet(seconds(1));
+
+    let session = model.log_in(Login {
+        user: ADA,
+        call: call(2, 0),
+        has_factor: false,
+    });
+    model.grant(session, Service::Portal, &call(2, 0));
+    (model, session)
+}
+
+fn disturb(model: &mut Model, at: u64, incidents: &[Incident]) {
+    for incident in incidents {
+        model.timeline.record(seconds(at), *incident);
+    }
+}
+
+fn require_mfa(model: &mut Model, at: u64, holders: &[usize]) {
+    model.end_write(Write {
+        document: Document::MfaSetting,
+        rules: vec![Rule::MfaRequired(ADA)],
+        call: call(at, 0),
+        receipt: Some(Receipt {
+            version: at.to_string(),
+            holders: holders.to_vec(),
+        }),
+    });
+}
+
+fn revoke(model: &mut Model, scope: Scope, at: u64) {
+    let open = model.begin_revocation(scope, seconds(at));
+    model.end_revocation(open, &call(at, 0), true);
+}
+
+fn take_verdicts(model: &mut Model) -> Vec<Verdict> {
+    model
+        .findings
+        .drain(..)
+        .map(|found| found.verdict)
+        .collect()
+}
+
+const ALL_DOWN: [Incident; 3] = [Incident::Down(0), Incident::Down(1), Incident::Down(2)];
+const ALL_UP: [Incident; 3] = [Incident::Up(0), Incident::Up(1), Incident::Up(2)];
+
+#[test]
+fn rule_holds_on_a_new_disk_but_not_on_an_old_one() {
+    for (incident, node, verdict) in [
+        (
+            Incident::DiskLost(2),
+            2,
+            Verdict::Violation(Promise::RulesHold),
+        ),
+        (
+            Incident::DiskReverted(2, seconds(9)),
+            2,
+            Verdict::Violation(Promise::RulesHold),
+        ),
+        (
+            Incident::DiskReverted(2, seconds(2)),
+            1,
+            Verdict::Violation(Promise::RulesHold),
+        ),
+        (
+            Incident::DiskReverted(2, seconds(2)),
+            2,
+            Verdict::Excused(Exception::OldDiskHasOldDocuments),
+        ),
+    ] {
+        let (mut model, session) = start();
+        require_mfa(&mut model, 3, &[0, 1, 2]);
+        disturb(&mut model, 10, &[incident]);
+
+        model.grant(session, Service::Portal, &call(11, node));
+        assert_eq!(take_verdicts(&mut model), [verdict], "{incident:?}");
+    }
+}
+
+#[test]
+fn rule_from_a_partition_is_in_force_once_all_nodes_have_it() {
+    let (mut model, session) = start();
+    disturb(&mut model, 10, &[Incident::Separation]);
+    require_mfa(&mut model, 11, &[0]);
+
+    model.grant(session, Service::Portal, &call(20, 1));
+    model.timeline.meet(seconds(30));
+    model.read_history(Document::MfaSetting, &["11".to_owned()], seconds(31));
+    model.grant(session, Service::Portal, &call(40, 1));
+
+    let expected = [
+        Verdict::Excused(Exception::NotYetReplicated),
+        Verdict::Violation(Promise::RulesHold),
+    ];
+    assert_eq!(take_verdicts(&mut model), expected);
+}
+
+#[test]
+fn document_may_be_lost_only_with_all_its_disks() {
+    let (mut model, _) = start();
+    disturb(&mut model, 10, &[Incident::Separation]);
+    require_mfa(&mut model, 11, &[0]);
+    require_mfa(&mut model, 12, &[0, 1]);
+    disturb(&mut model, 13, &[Incident::DiskLost(0)]);
+    model.timeline.meet(seconds(30));
+
+    model.read_history(Document::MfaSetting, &[], seconds(31));
+
+    let expected = [
+        Verdict::Excused(Exception::LostWithItsDisks),
+        Verdict::Violation(Promise::DocumentsLast),
+    ];
+    assert_eq!(take_verdicts(&mut model), expected);
+}
+
+#[test]
+fn revocation_must_hold_once_the_nodes_have_met() {
+    for (scope, verdict) in [
+        (
+            Scope::Logout(0),
+            Verdict::Violation(Promise::RevocationsLast),
+        ),
+        (
+            Scope::User(ADA),
+            Verdict::Known(KnownDefect::RevocationMissesSessions),
+        ),
+    ] {
+        let (mut model, session) = start();
+        disturb(&mut model, 10, &[Incident::Separation]);
+        revoke(&mut model, scope, 11);
+
+        model.grant(session, Service::Portal, &call(12, 1));
+        model.timeline.meet(seconds(30));
+        model.grant(session, Service::Portal, &call(31, 1));
+
+        let excused = Verdict::Excused(Exception::NotYetReplicated);
+        assert_eq!(take_verdicts(&mut model), [excused, verdict]);
+    }
+}
+
+#[test]
+fn offline_token_outlasts_a_logout_but_not_the_end_of_all_sessions() {
+    let (mut model, session) = start();
+    let token = model.issue_token(session, CredentialKind::OfflineToken, &call(3, 0));
+
+    revoke(&mut model, Scope::Logout(0), 4);
+    model.grant(token, Service::Notes, &call(5, 1));
+    assert_eq!(take_verdicts(&mut model), []);
+
+    revoke(&mut model, Scope::User(ADA), 6);
+    model.grant(token, Service::Notes, &call(7, 1));
+    model.refuse(token, &call(8, 1));
+    assert_eq!(
+        take_verdicts(&mut model),
+        [Verdict::Violation(Promise::RevocationsLast)]
+    );
+}
+
+#[test]
+fn sessions_outlast_a_simple_outage() {
+    for (further, verdict) in [
+        (None, Verdict::Violation(Promise::SessionsLast)),
+        (
+            Some(Incident::Separation),
+            Verdict::Known(KnownDefect::RestoreAbandoned),
+        ),
+        (
+            Some(Incident::DiskLost(1)),
+            Verdict::Excused(Exception::RestoreLacksADisk),
+        ),
+    ] {
+        let (mut model, session) = start();
+        disturb(&mut model, 10, &ALL_DOWN);
+        disturb(&mut model, 20, further.as_slice());
+        disturb(&mut model, 20, &ALL_UP);
+        model.timeline.meet(seconds(40));
+
+        model.refuse(session, &call(41, 0));
+        assert_eq!(take_verdicts(&mut model), [verdict]);
+    }
+}
+
+#[test]
+fn second_use_and_second_enrollment_are_violations() {
+    let (mut model, _) = start();
+
+    for at in [3, 4] {
+        model.spend("ST-1".to_owned(), Subject::User(ADA));
+        model.enroll(ADA, &call(at, 0));
+    }
+
+    let expected = [Promise::SingleUse, Promise::DocumentsLast].map(Verdict::Violation);
+    assert_eq!(take_verdicts(&mut model), expected);
+}
+
+#[test]
+fn model_shares_no_code_with_the_product() {
+    for source in [
+        include_str!("mod.rs"),
+        include_str!("credentials.rs"),
+        include_str!("enrollments.rs"),
+        include_str!("rules.rs"),
+        include_str!("timeline.rs"),
+        include_str!("verdict.rs"),
+    ] {
+        assert!(!source.contains("castor_") && !source.contains("use crate::"));
+    }
+}

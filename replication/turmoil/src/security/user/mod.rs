@@ -1,0 +1,201 @@
+//! A user who acts at random. The user keeps old cookies, tickets and tokens, and tries them again
+//! as a thief would.
+
+mod login;
+mod services;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::browser::{Browser, Page};
+use super::model::{CredentialId, Promise, Service, Subject, UserId};
+use super::totp::{TotpApp, TotpCode};
+use super::world::{Phase, World};
+use crate::chance::Chance;
+use crate::client::SimHttpClient;
+use crate::cluster::DIRECTORY_USERS;
+use crate::machine::clock;
+
+/// The users who take part from the users file. They come first, and an operator can disable them.
+pub const FILE_USERS: usize = 4;
+/// All users. Those of the directory can change their passwords.
+pub const USERS: usize = FILE_USERS + DIRECTORY_USERS;
+
+/// How many sessions, and how many tokens, a user keeps trying.
+const MAX_KEPT: usize = 10;
+/// How long a user may be unable to log in after the nodes have met. A restarted voter waits for
+/// up to 66 s, and a user who has mistyped codes for a few minutes.
+const LOGIN_DEADLINE: Duration = Duration::from_secs(300);
+
+/// Returns the login name of a user.
+pub fn user_name(user: UserId) -> String {
+    match user.checked_sub(FILE_USERS) {
+        Some(number) => format!("member{number}"),
+        None => format!("user{user}"),
+    }
+}
+
+/// A cookie or a refresh token.
+#[derive(Clone)]
+struct Held {
+    id: CredentialId,
+    secret: String,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    LogIn,
+    ReplayTotpCode,
+    ChangePassword,
+    Visit,
+    Authorize,
+    Refresh,
+    LogOut,
+}
+
+/// One user.
+pub struct User {
+    id: UserId,
+    name: String,
+    world: Rc<World>,
+    browser: Browser,
+    sessions: Vec<Held>,
+    tokens: Vec<Held>,
+    /// The apps whose enrollment was acknowledged, and then those whose enrollment was not. The
+    /// newer ones come first.
+    apps: Vec<TotpApp>,
+    enrolled_apps: usize,
+    /// The index of the app that the user tries next.
+    current_app: usize,
+    last_accepted_code: Option<TotpCode>,
+}
+
+impl User {
+    pub fn new(seed: u64, id: UserId, world: Rc<World>) -> Self {
+        let name = user_name(id);
+        let http = SimHttpClient::public(Rc::clone(&world.cluster));
+        Self {
+            id,
+            browser: Browser::new(Rc::clone(&world), http, Chance::new(seed, &name)),
+            name,
+            world,
+            sessions: Vec::new(),
+            tokens: Vec::new(),
+            apps: Vec::new(),
+            enrolled_apps: 0,
+            current_app: 0,
+            last_accepted_code: None,
+        }
+    }
+
+    /// Acts until the run closes.
+    pub async fn run(mut self) {
+        let mut checked_meetings = 0;
+
+        while let Phase::Acting { meetings } = self.world.phase.get() {
+            if checked_meetings < meetings {
+                checked_meetings = meetings;
+                self.try_everything().await;
+                self.world.finished_checks.update(|count| count + 1);
+            }
+
+            self.act().await;
+            sleep(self.browser.chance.milliseconds(300..4_000)).await;
+        }
+        self.log_in_eventually().await;
+    }
+
+    async fn act(&mut self) {
+        let chance = &mut self.browser.chance;
+        let action = chance.weighted(&[
+            (16, Action::LogIn),
+            (2, Action::ReplayTotpCode),
+            (
+                if self.id < FILE_USERS { 0 } else { 2 },
+                Action::ChangePassword,
+            ),
+            (20, Action::Visit),
+            (20, Action::Authorize),
+            (20, Action::Refresh),
+            (5, Action::LogOut),
+        ]);
+        let service = chance.weighted(&[(3, Service::Portal), (1, Service::Wiki)]);
+        let session = pick_recent(chance, &self.sessions);
+        let token = pick_recent(chance, &self.tokens);
+
+        match (action, session, token) {
+            (Action::ReplayTotpCode, ..) => self.replay_totp_code().await,
+            (Action::ChangePassword, ..) => self.change_password().await,
+            (Action::Visit, Some(session), _) => self.visit(&session, service).await,
+            (Action::Authorize, Some(session), _) => self.authorize(&session).await,
+            (Action::Refresh, _, Some(token)) => self.refresh(&token).await,
+            (Action::LogOut, Some(session), _) => self.log_out(&session).await,
+            _ => drop(self.log_in(service).await),
+        }
+
+        for kept in [&mut self.sessions, &mut self.tokens] {
+            if kept.len() > MAX_KEPT {
+                kept.remove(self.browser.chance.below(MAX_KEPT / 2));
+            }
+        }
+    }
+
+    async fn try_everything(&mut self) {
+        for session in self.sessions.clone() {
+            self.visit(&session, Service::Portal).await;
+        }
+        for token in self.tokens.clone() {
+            self.refresh(&token).await;
+        }
+    }
+
+    async fn log_in_eventually(&mut self) {
+        let deadline = clock::elapsed() + LOGIN_DEADLINE;
+
+        while !self.log_in(Service::Portal).await {
+            if clock::elapsed() > deadline {
+                let text = format!("{} cannot log in", self.name);
+                return self.world.model().violate(
+                    Promise::Recovery,
+                    text,
+                    Subject::Attempts(self.id),
+                );
+            }
+            sleep(Duration::from_secs(10)).await;
+        }
+    }
+
+    /// Adds the current call and its outcome to the history.
+    fn note(&self, subject: Subject, action: &str, outcome: &str) {
+        let nodes = self.browser.call().nodes;
+        let text = format!("{} {action} at {nodes:?}: {outcome}", self.name);
+        self.world.note(subject, &text);
+    }
+
+    /// Like `note`, and reports a page that the protocol does not allow.
+    fn note_page(&self, subject: Subject, action: &str, page: &Page) {
+        self.note(subject, action, &page.describe());
+        if let Page::Unexpected(text) = page {
+            self.report_unexpected(subject, text);
+        }
+    }
+
+    fn report_unexpected(&self, subject: Subject, text: &str) {
+        let text = format!("{}: {text}", self.name);
+        self.world
+            .model()
+            .violate(Promise::OrderlyBehavior, text, subject);
+    }
+}
+
+/// Picks one of the two newest items in half of the calls, and otherwise any.
+fn pick_recent(chance: &mut Chance, items: &[Held]) -> Option<Held> {
+    let from = if chance.percent(50) {
+        items.len().saturating_sub(2)
+    } else {
+        0
+    };
+    chance.pick(&items[from..])
+}
