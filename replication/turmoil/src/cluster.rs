@@ -63,6 +63,8 @@ pub enum Fault {
     /// SIGKILL.
     Kill(usize),
     PowerOff(usize),
+    /// The power fails during one of the next syncs of the disk, or after a second without one.
+    PowerOffDuringSync(usize),
     /// Starts the node. A process that is still stopping is killed first.
     Boot(usize, BootDisk),
     /// Sets the wall clock this many seconds ahead of the correct time.
@@ -92,6 +94,8 @@ pub enum ClusterEvent {
     Applied(Fault, Option<Duration>),
     /// A process has exited by itself, with this error.
     Exited(usize, Option<String>),
+    /// For each pair of nodes, whether both serve and reach each other.
+    Linked([[bool; NODES]; NODES]),
 }
 
 impl fmt::Display for ClusterEvent {
@@ -101,6 +105,7 @@ impl fmt::Display for ClusterEvent {
             Self::Applied(fault, Some(taken_at)) => write!(f, "{fault:?} to {taken_at:.1?}"),
             Self::Exited(node, None) => write!(f, "n{node} has stopped"),
             Self::Exited(node, Some(error)) => write!(f, "n{node} has exited: {error}"),
+            Self::Linked(links) => write!(f, "linked: {links:?}"),
         }
     }
 }
@@ -169,6 +174,9 @@ pub struct SimCluster {
     /// The earlier states of each disk, with their times.
     snapshots: [Vec<(Duration, DiskImage)>; NODES],
     handle: Rc<ClusterHandle>,
+    /// For each pair of nodes, whether datagrams from the first to the second are lost.
+    cuts: [[bool; NODES]; NODES],
+    links: [[bool; NODES]; NODES],
     tick: Duration,
     chance: Chance,
     planted: Option<PlantedDefect>,
@@ -231,6 +239,8 @@ impl SimCluster {
             sim,
             machines,
             snapshots: Default::default(),
+            cuts: Default::default(),
+            links: Default::default(),
             handle,
             tick,
             chance,
@@ -270,6 +280,7 @@ impl SimCluster {
                 .is_multiple_of(HEALTH_INTERVAL_MS)
             {
                 self.check_health();
+                self.check_links();
             }
             clock::set_elapsed(self.sim.elapsed());
         }
@@ -331,9 +342,39 @@ impl SimCluster {
         self.handle.health.set(health);
     }
 
-    fn report(&self, event: &ClusterEvent) {
+    fn check_links(&mut self) {
+        let peers_of = |node: usize| -> Vec<String> {
+            let machine = &self.machines[node];
+            let is_serving = self.handle.health()[node] >= NodeHealth::Ready
+                && !machine.is_paused
+                && !machine.is_stopping;
+            let live = machine
+                .process()
+                .filter(|_| is_serving)
+                .and_then(|process| process.inspect(|replica| replica.reachability().live.clone()));
+            live.iter()
+                .flatten()
+                .map(|member| member.node.to_string())
+                .collect()
+        };
+        let peers: [Vec<String>; NODES] = std::array::from_fn(peers_of);
+        let reaches = |a: usize, b: usize| !self.cuts[a][b] && peers[a].contains(&node_name(b));
+
+        let links =
+            std::array::from_fn(|a| std::array::from_fn(|b| reaches(a, b) && reaches(b, a)));
+        if std::mem::replace(&mut self.links, links) != links {
+            self.notify(&ClusterEvent::Linked(links));
+        }
+    }
+
+    fn report(&mut self, event: &ClusterEvent) {
         trace::event(&event.to_string());
         self.check_health();
+        self.check_links();
+        self.notify(event);
+    }
+
+    fn notify(&self, event: &ClusterEvent) {
         if let Some(observer) = &*self.handle.observer.borrow() {
             observer(event);
         }
@@ -348,21 +389,32 @@ impl SimCluster {
     /// Applies a fault. For a reverted disk, returns the time of the snapshot.
     fn apply(&mut self, fault: Fault) -> Result<Option<Duration>, BoxError> {
         match fault {
-            Fault::CutOneWay(from, to) => self.sim.partition_oneway(node_name(from), node_name(to)),
-            Fault::CutLink(a, b) => self.sim.partition(node_name(a), node_name(b)),
+            Fault::CutOneWay(from, to) => self.cut(from, to),
+            Fault::CutLink(a, b) => {
+                self.cut(a, b);
+                self.cut(b, a);
+            }
             Fault::Isolate(node) => {
                 for other in (0..NODES).filter(|other| *other != node) {
-                    self.sim.partition(node_name(node), node_name(other));
+                    self.apply(Fault::CutLink(node, other))?;
                 }
             }
             Fault::Heal => {
+                self.cuts = Default::default();
                 for a in 0..NODES {
                     (0..a).for_each(|b| self.sim.repair(node_name(a), node_name(b)));
                 }
             }
             Fault::Pause(node) => self.machines[node].is_paused = true,
             Fault::Resume(node) => self.machines[node].is_paused = false,
-            Fault::Stop(node) => self.signal(node, NodeSignal::Stop),
+            Fault::Stop(node) => {
+                self.machines[node].is_stopping = true;
+                self.signal(node, NodeSignal::Stop);
+            }
+            Fault::PowerOffDuringSync(node) => {
+                let syncs = self.chance.below(4);
+                self.machines[node].power_off_during_sync(syncs);
+            }
             Fault::Kill(node) => self.machines[node].kill()?,
             Fault::PowerOff(node) => {
                 // The three cases are that nothing, something or everything unsynced is lost.
@@ -373,6 +425,11 @@ impl SimCluster {
             Fault::SetClock(node, seconds) => self.machines[node].clock_error_seconds = seconds,
         }
         Ok(None)
+    }
+
+    fn cut(&mut self, from: usize, to: usize) {
+        self.cuts[from][to] = true;
+        self.sim.partition_oneway(node_name(from), node_name(to));
     }
 
     fn boot(&mut self, node: usize, disk: BootDisk) -> Result<Option<Duration>, BoxError> {

@@ -34,6 +34,8 @@ type BoxError = Box<dyn std::error::Error>;
 const REPEAT_ONE_IN: u64 = 10;
 /// The seeds of each scenario that the dose runs, besides those of `seeds.txt`.
 const DOSE: [(Scenario, u64); 2] = [(Scenario::Security, 3), (Scenario::Tickets, 5)];
+/// The CPU time after which a run is killed. The longest need a tenth of it.
+const MAX_CPU_SECONDS: u64 = 1_800;
 /// Unoptimized code keeps the large futures of a node on the stack.
 const STACK_BYTES: usize = 32 << 20;
 
@@ -147,6 +149,15 @@ fn replay(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<bool, 
     if let Some(directives) = &arguments.log {
         trace::print_node_log(directives)?;
     }
+
+    // A task that spins would stop simulated time forever. A limit on real time would fail on a
+    // busy machine.
+    let limit = libc::rlimit {
+        rlim_cur: MAX_CPU_SECONDS,
+        rlim_max: MAX_CPU_SECONDS,
+    };
+    // SAFETY: `limit` is valid for reading.
+    unsafe { libc::setrlimit(libc::RLIMIT_CPU, &raw const limit) };
 
     // The thread must be new, because hash keys are drawn once for each thread.
     let options = arguments.clone();

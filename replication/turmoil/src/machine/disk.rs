@@ -4,6 +4,7 @@
 //! library's `fsync`, which then records what has become durable: the contents of a file, or the
 //! entries of a folder. As POSIX allows, a new or renamed file is durable only when its folder is.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::c_int;
 use std::fs::{self, File};
@@ -14,6 +15,10 @@ use std::sync::{Arc, Mutex};
 
 /// The state of every disk, by its root folder. It is global, because a node may sync on any thread.
 static DISKS: Mutex<Vec<(PathBuf, Arc<Mutex<DurableState>>)>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static IS_POWER_OFF: Cell<bool> = const { Cell::new(false) };
+}
 
 type Inode = u64;
 
@@ -31,6 +36,9 @@ pub struct Disk {
 struct DurableState {
     entries: BTreeMap<PathBuf, Inode>,
     files: BTreeMap<Inode, TrackedFile>,
+    /// The number of syncs that succeed before the power fails.
+    syncs_left: Option<usize>,
+    crash_image: Option<DiskImage>,
 }
 
 struct TrackedFile {
@@ -70,32 +78,22 @@ impl Disk {
         survives: &mut dyn FnMut() -> bool,
     ) -> io::Result<DiskImage> {
         let mut durable = self.durable.lock().expect("not poisoned");
-        let mut current = BTreeMap::new();
-        for path in list_files(&self.root)? {
-            current.insert(path.clone(), durable.track(&path)?);
-        }
+        durable.build_image(&self.root, survives)
+    }
 
-        let mut image = DiskImage::default();
-        let paths: BTreeSet<_> = current.keys().chain(durable.entries.keys()).collect();
-        for path in paths {
-            let entries = if survives() {
-                &current
-            } else {
-                &durable.entries
-            };
-            let Some(file) = entries.get(path).map(|inode| &durable.files[inode]) else {
-                continue;
-            };
+    /// Lets the power fail when a sync begins, after letting this many pass.
+    pub fn fail_during_sync(&self, syncs: usize) {
+        self.durable.lock().expect("not poisoned").syncs_left = Some(syncs);
+    }
 
-            let contents = if survives() {
-                read_contents(&file.handle)?
-            } else {
-                file.synced.clone()
-            };
-            let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?;
-            image.0.insert(relative.to_owned(), contents);
-        }
-        Ok(image)
+    /// Returns the files as they were when the power failed during a sync, if it has.
+    pub fn take_crash_image(&self) -> Option<DiskImage> {
+        IS_POWER_OFF.set(false);
+        self.durable
+            .lock()
+            .expect("not poisoned")
+            .crash_image
+            .take()
     }
 
     /// Replaces all files with new, durable ones. Locks on the old files no longer apply.
@@ -118,7 +116,47 @@ impl Disk {
     }
 }
 
+/// Returns whether the running process has lost its power. It runs until the end of the tick, but
+/// nobody may hear from it.
+pub fn is_power_off() -> bool {
+    IS_POWER_OFF.get()
+}
+
+/// Lets half of the unsynced writes survive.
+pub fn toss_coin() -> bool {
+    super::random::below(2) == 0
+}
+
 impl DurableState {
+    fn build_image(
+        &mut self,
+        root: &Path,
+        survives: &mut dyn FnMut() -> bool,
+    ) -> io::Result<DiskImage> {
+        let mut current = BTreeMap::new();
+        for path in list_files(root)? {
+            current.insert(path.clone(), self.track(&path)?);
+        }
+
+        let mut image = DiskImage::default();
+        let paths: BTreeSet<_> = current.keys().chain(self.entries.keys()).collect();
+        for path in paths {
+            let entries = if survives() { &current } else { &self.entries };
+            let Some(file) = entries.get(path).map(|inode| &self.files[inode]) else {
+                continue;
+            };
+
+            let contents = if survives() {
+                read_contents(&file.handle)?
+            } else {
+                file.synced.clone()
+            };
+            let relative = path.strip_prefix(root).map_err(io::Error::other)?;
+            image.0.insert(relative.to_owned(), contents);
+        }
+        Ok(image)
+    }
+
     fn track(&mut self, path: &Path) -> io::Result<Inode> {
         let inode = fs::metadata(path)?.ino();
         if let std::collections::btree_map::Entry::Vacant(entry) = self.files.entry(inode) {
@@ -181,10 +219,20 @@ fn record_sync(descriptor: c_int) -> io::Result<()> {
     let path = fs::read_link(&link)?;
 
     let disks = DISKS.lock().expect("not poisoned");
-    let Some((_, durable)) = disks.iter().find(|(root, _)| path.starts_with(root)) else {
+    let Some((root, durable)) = disks.iter().find(|(root, _)| path.starts_with(root)) else {
         return Ok(());
     };
     let mut durable = durable.lock().expect("not poisoned");
+
+    // Other threads have no seed, and their syncs are not counted.
+    if let Some(left) = durable.syncs_left.filter(|_| super::clock::is_frozen()) {
+        durable.syncs_left = left.checked_sub(1);
+        if left == 0 {
+            durable.crash_image = Some(durable.build_image(root, &mut toss_coin)?);
+            IS_POWER_OFF.set(true);
+        }
+    }
+
     if link.is_dir() {
         durable.sync_folder(&path)
     } else {

@@ -6,10 +6,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 /// Files about the real machine, which would differ between two runs of a seed.
-const HIDDEN_FILES: [&[u8]; 4] = [
+const HIDDEN_FILES: [&[u8]; 5] = [
     b"/proc/self/stat",
     b"/proc/self/cgroup",
     b"/proc/meminfo",
+    b"/proc/sys/",
     b"/sys/",
 ];
 

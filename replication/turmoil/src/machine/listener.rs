@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 
 use castor_server::{AcceptFuture, Listener, SimulatedListener, SimulatedStream};
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
 
 /// Connections that wait for a process to accept them, for example while it is paused.
@@ -46,7 +48,45 @@ impl SimulatedListener for Backlog {
         Box::pin(async {
             let next = self.0.lock().await.recv().await;
             let (stream, address) = next.ok_or(io::ErrorKind::NotConnected)?;
-            Ok((Box::new(stream) as Box<dyn SimulatedStream>, address))
+            Ok((
+                Box::new(ServerStream(stream)) as Box<dyn SimulatedStream>,
+                address,
+            ))
         })
+    }
+}
+
+/// The node's end of a connection. It sends nothing once the power has failed.
+#[derive(Debug)]
+struct ServerStream(DuplexStream);
+
+impl AsyncRead for ServerStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for ServerStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if super::disk::is_power_off() {
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

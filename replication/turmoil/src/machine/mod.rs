@@ -14,9 +14,12 @@ use std::time::Duration;
 
 use castor_node::app::AppError;
 
-use disk::Disk;
+use disk::{Disk, DiskImage, toss_coin};
 use disk_errors::DiskError;
 use process::{Process, ProcessEnvironment};
+
+/// How long a power failure waits for a sync.
+const SYNC_WAIT: Duration = Duration::from_secs(1);
 
 /// One host of the cluster.
 pub struct Machine {
@@ -25,6 +28,10 @@ pub struct Machine {
     /// How far the wall clock is ahead of the correct time.
     pub clock_error_seconds: i64,
     pub is_paused: bool,
+    /// Whether the process has been told to stop, or the power is about to fail.
+    pub is_stopping: bool,
+    /// When the power fails at the latest.
+    power_fails_at: Option<Duration>,
     process: Option<Process>,
     environment: ProcessEnvironment,
 }
@@ -37,6 +44,8 @@ impl Machine {
             disk_error: None,
             clock_error_seconds: 0,
             is_paused: false,
+            is_stopping: false,
+            power_fails_at: None,
             process: None,
             environment,
         }
@@ -57,6 +66,12 @@ impl Machine {
 
     /// Runs the node for one tick. Returns its result if it has exited.
     pub fn run_for(&mut self, tick: Duration) -> io::Result<Option<Result<(), AppError>>> {
+        if self
+            .power_fails_at
+            .is_some_and(|time| time <= clock::elapsed())
+        {
+            self.power_off(&mut toss_coin)?;
+        }
         let Some(process) = self.process.as_mut().filter(|_| !self.is_paused) else {
             return Ok(None);
         };
@@ -66,6 +81,10 @@ impl Machine {
             disk_errors::with_error(self.disk.root(), self.disk_error, || process.run_for(tick));
         clock::set_wall_error(0);
 
+        if let Some(image) = self.disk.take_crash_image() {
+            self.end_process(&image)?;
+            return Ok(None);
+        }
         if exit.is_some() {
             self.kill()?;
         }
@@ -81,9 +100,21 @@ impl Machine {
     pub fn power_off(&mut self, survives: &mut dyn FnMut() -> bool) -> io::Result<()> {
         // Read the disk first, because destructors would close the databases cleanly.
         let image = self.disk.read_after_power_failure(survives)?;
+        self.end_process(&image)
+    }
 
+    /// Cuts the power during a sync, after letting this many pass.
+    pub fn power_off_during_sync(&mut self, syncs: usize) {
+        self.disk.fail_during_sync(syncs);
+        self.power_fails_at = Some(clock::elapsed() + SYNC_WAIT);
+        self.is_stopping = true;
+    }
+
+    fn end_process(&mut self, image: &DiskImage) -> io::Result<()> {
         self.process = None;
         self.is_paused = false;
-        self.disk.write(&image)
+        self.is_stopping = false;
+        self.power_fails_at = None;
+        self.disk.write(image)
     }
 }

@@ -104,6 +104,9 @@ impl AsyncUdpSocket for ClusterPort {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        if super::disk::is_power_off() {
+            return Ok(());
+        }
         trace::datagram(transmit.destination, transmit.contents);
 
         let rate = FAULTS_PER_MILLE.load(Relaxed);

@@ -15,6 +15,7 @@ use crate::cluster::{NODES, NodeHealth};
 use crate::files::PUBLIC_ORIGIN;
 use crate::machine::clock;
 
+const END_SESSIONS_FORM: &str = r#"<form method="post" action="/cas/account/end">"#;
 const MAX_REDIRECTS: usize = 5;
 
 /// A form, without the fields that the user fills in.
@@ -50,7 +51,8 @@ pub enum Page {
     Enrollment(Form, String),
     RecoveryCodes(Form),
     PasswordChange(Form),
-    Account,
+    /// The account page, with its form that ends all other sessions.
+    Account(Option<Form>),
     SignedOut,
     /// The request is refused, with this status.
     Denied(u16),
@@ -69,7 +71,7 @@ impl Page {
             Self::Enrollment(..) => "an offer to enroll".to_owned(),
             Self::RecoveryCodes(_) => "recovery codes".to_owned(),
             Self::PasswordChange(_) => "the password form".to_owned(),
-            Self::Account => "the account page".to_owned(),
+            Self::Account(_) => "the account page".to_owned(),
             Self::SignedOut => "signed out".to_owned(),
             Self::Denied(status) => format!("denied with {status}"),
             Self::Unavailable => "unavailable".to_owned(),
@@ -257,7 +259,10 @@ fn recognize_page(url: &str, response: &HttpResponse) -> Page {
         return Page::Login(to_form(&login.action, login.hidden));
     }
     if text.contains("Authenticator apps") {
-        return Page::Account;
+        let form = text.find(END_SESSIONS_FORM).map(|start| &text[start..]);
+        let token = form.and_then(|form| form::find_hidden(form, "token"));
+        let hidden = token.map(|token| vec![("token".to_owned(), token)]);
+        return Page::Account(hidden.map(|hidden| to_form("/cas/account/end", hidden)));
     }
     if text.contains("<li><code>") {
         let hidden = hidden_fields(&["attempt", "execution", "_eventId"]);

@@ -106,6 +106,11 @@ impl Operator {
             sleep(self.browser.chance.milliseconds(500..7_000)).await;
         }
 
+        self.rules
+            .retain(|rule| !matches!(rule, Rule::ServiceDisabled(_)));
+        for document in STORED_DOCUMENTS {
+            self.write(document).await;
+        }
         while !self.enable_users() {
             sleep(Duration::from_secs(1)).await;
         }
@@ -214,7 +219,7 @@ impl Operator {
             json!([{ "key": key, "content": render(document, &rules, self.writes.len()) }]);
         self.writes.push(document);
 
-        self.world.model().begin_write(document, clock::elapsed());
+        self.world.model().begin_write(document, &rules);
         let revocation = rules
             .contains(&Rule::ServiceDisabled(Service::Notes))
             .then(|| {
@@ -362,7 +367,10 @@ impl Operator {
 
         match response.status.as_u16() {
             200..300 => Ok(serde_json::from_slice(&response.body).unwrap_or_default()),
-            status @ (404 | 409 | 503 | 507) => Err(format!("{status} {}", response.text())),
+            status @ (404 | 409 | 503) => Err(format!("{status} {}", response.text())),
+            status @ (500 | 507) if self.has_failing_disk() => {
+                Err(format!("{status} {}", response.text()))
+            }
             _ => {
                 let text = describe_unexpected(&response);
                 self.world.model().violate(
@@ -373,6 +381,13 @@ impl Operator {
                 Err(text)
             }
         }
+    }
+
+    /// Returns whether the disk of the node that was called has had an error in this episode.
+    fn has_failing_disk(&self) -> bool {
+        let model = self.world.model();
+        let episode = model.timeline.current_episode();
+        episode.is_some_and(|episode| episode.has_disk_error(self.browser.call().nodes[0]))
     }
 
     fn note(&self, subject: Subject, action: &str, answer: &Result<Value, String>) {

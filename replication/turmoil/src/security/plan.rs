@@ -164,7 +164,12 @@ impl<'a> Planner<'a> {
     }
 
     fn pick_crash(&mut self) -> Crash {
-        let kinds: [(usize, Crash); 3] = [(6, Fault::PowerOff), (3, Fault::Kill), (2, Fault::Stop)];
+        let kinds: [(usize, Crash); 4] = [
+            (3, Fault::PowerOff),
+            (4, Fault::PowerOffDuringSync),
+            (3, Fault::Kill),
+            (2, Fault::Stop),
+        ];
         self.chance.weighted(&kinds)
     }
 
@@ -281,7 +286,8 @@ mod tests {
             "Pause",
             "Stop",
             "Kill",
-            "PowerOff",
+            "PowerOff(",
+            "PowerOffDuringSync",
             "SetClock",
             "New",
             "Reverted",

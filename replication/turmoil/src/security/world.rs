@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::model::{Incident, Model, Promise, Subject, Verdict};
+use super::model::{Incident, Model, Promise, Store, Subject, Time, Verdict};
 use crate::cluster::{BootDisk, ClusterEvent, ClusterHandle, Fault, NODES};
 use crate::machine::clock;
 use crate::report::RunReport;
@@ -146,42 +146,67 @@ impl World {
 
     fn observe(&self, event: &ClusterEvent) {
         self.collect_findings();
-        self.remember(Subject::Cluster, &event.to_string());
 
         match *event {
+            ClusterEvent::Linked(links) => {
+                return self.model().timeline.links.set(clock::elapsed(), links);
+            }
             ClusterEvent::Exited(node, ref error) => {
                 let mut model = self.model();
                 let episode = model.timeline.current_episode();
-                let has_reason = episode.is_some_and(|episode| episode.has_unsound_disk(node));
-                if error.is_some() && !has_reason {
+                let has_cause = match error {
+                    Some(_) => episode.is_some_and(|episode| episode.has_disk_error(node)),
+                    None => self.is_down.get()[node],
+                };
+                if !has_cause {
                     model.violate(
                         Promise::OrderlyBehavior,
                         event.to_string(),
                         Subject::Cluster,
                     );
                 }
+
                 drop(model);
                 self.record_down(node);
             }
-            ClusterEvent::Applied(
-                Fault::Stop(node) | Fault::Kill(node) | Fault::PowerOff(node),
-                _,
-            ) => {
+            ClusterEvent::Applied(fault, snapshot_time) => self.record_fault(fault, snapshot_time),
+        }
+        self.remember(Subject::Cluster, &event.to_string());
+    }
+
+    fn record_fault(&self, fault: Fault, snapshot_time: Option<Time>) {
+        match fault {
+            Fault::Stop(node)
+            | Fault::Kill(node)
+            | Fault::PowerOff(node)
+            | Fault::PowerOffDuringSync(node) => {
                 self.record_down(node);
             }
-            ClusterEvent::Applied(Fault::Boot(node, disk), snapshot_time) => {
+            Fault::Boot(node, disk) => {
                 self.record_down(node);
-                match (disk, snapshot_time) {
-                    (BootDisk::Intact, _) => {}
-                    (BootDisk::Failing(_), _) => self.record(Incident::DiskError(node)),
-                    (_, Some(taken_at)) => self.record(Incident::DiskReverted(node, taken_at)),
-                    (_, None) => self.record(Incident::DiskLost(node)),
+                match disk {
+                    BootDisk::Intact => {}
+                    BootDisk::New => self.record(Incident::DiskLost(node)),
+                    BootDisk::Reverted => {
+                        self.record(Incident::DiskReverted(
+                            node,
+                            snapshot_time.unwrap_or_default(),
+                        ));
+                    }
+                    BootDisk::Damaged("journal") => {
+                        self.record(Incident::StoreLost(node, Store::Journal))
+                    }
+                    BootDisk::Damaged(_) | BootDisk::Missing(_) => {
+                        self.record(Incident::StoreLost(node, Store::Documents))
+                    }
+                    BootDisk::Failing(_) => self.record(Incident::DiskError(node)),
                 }
+
                 self.set_down(node, false);
                 self.record(Incident::Up(node));
             }
-            ClusterEvent::Applied(Fault::SetClock(..), _) => self.record(Incident::WrongClock),
-            ClusterEvent::Applied(..) => self.record(Incident::Separation),
+            Fault::SetClock(..) => self.record(Incident::WrongClock),
+            _ => self.record(Incident::Separation),
         }
     }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::rules::APPLY_DELAY;
-use super::timeline::{Call, Episode, Time, Timeline};
+use super::timeline::{Call, Episode, Incident, Store, Time, Timeline};
 use super::verdict::{Exception, KnownDefect, Promise, Verdict};
 use super::{CredentialId, LoginId, NODES, UserId};
 
 /// How long the nodes may take to end the sessions of a user whom the users file disables.
-const DEPROVISIONING_DELAY: Duration = Duration::from_secs(8);
+pub(super) const DEPROVISIONING_DELAY: Duration = Duration::from_secs(8);
 /// How long the journal may lack a new session.
 const JOURNAL_DELAY: Duration = Duration::from_secs(2);
 /// How long after it is settled a revocation may still end newer sessions.
@@ -36,6 +36,7 @@ pub enum CredentialKind {
 /// Something that a user has obtained from a login.
 #[derive(Clone, Debug)]
 pub(super) struct Credential {
+    id: CredentialId,
     pub(super) login: LoginId,
     pub(super) kind: CredentialKind,
     issued: Call,
@@ -54,8 +55,10 @@ pub enum Scope {
     DisabledUser(UserId),
     /// All earlier tokens, because their client is disabled.
     Client,
-    /// The tokens of a login, because one of its authorization codes was replayed.
+    /// The tokens of a login. The replay of one of its authorization codes may end them.
     Tokens(LoginId),
+    /// This token. The replay of its authorization code must end it.
+    Token(CredentialId),
 }
 
 /// An attempt to end access.
@@ -82,6 +85,7 @@ impl Credentials {
         call: &Call,
     ) -> CredentialId {
         self.credentials.push(Credential {
+            id: self.credentials.len(),
             login,
             kind,
             issued: call.clone(),
@@ -110,17 +114,20 @@ impl Credentials {
         revocation.is_acknowledged = is_acknowledged;
     }
 
+    /// Records that a credential has worked.
+    pub(super) fn record_use(&mut self, id: CredentialId, call: &Call, timeline: &Timeline) {
+        if timeline.is_calm(call) {
+            self.credentials[id].worked_at.push(call.started);
+        }
+    }
+
     /// Judges a call in which a credential has worked. Returns `None` if it is not revoked.
     pub(super) fn judge_use(
-        &mut self,
+        &self,
         id: CredentialId,
         call: &Call,
         timeline: &Timeline,
     ) -> Option<Verdict> {
-        if timeline.is_calm(call) {
-            self.credentials[id].worked_at.push(call.started);
-        }
-
         let credential = &self.credentials[id];
         let applicable = self.revocations.iter().filter(|revocation| {
             revocation.is_acknowledged
@@ -161,7 +168,7 @@ impl Credentials {
         }
 
         let episodes = timeline.episodes(worked_at, call.started);
-        let outages = episodes.filter(|episode| episode.have_all_restarted());
+        let outages = episodes.filter(|episode| episode.has_lost_all_memory);
         let mildest = outages.map(judge_loss_in_outage).min();
         Some(mildest.unwrap_or(Verdict::Violation(Promise::SessionsLast)))
     }
@@ -178,6 +185,7 @@ impl Credentials {
             }
             Scope::Client => is_token,
             Scope::Tokens(login) => is_token && credential.login == *login,
+            Scope::Token(token) => credential.id == *token,
         }
     }
 
@@ -187,7 +195,7 @@ impl Credentials {
             Scope::Logout(_) | Scope::User(_) | Scope::DisabledUser(_) => {
                 &self.logins[credential.login].call
             }
-            Scope::Client | Scope::Tokens(_) => &credential.issued,
+            Scope::Client | Scope::Tokens(_) | Scope::Token(_) => &credential.issued,
         };
         self.concerns(revocation, credential) && origin.ended <= revocation.call.started
     }
@@ -196,67 +204,98 @@ impl Credentials {
 impl Revocation {
     /// Judges a call in which a credential has worked that this revocation should have ended.
     fn judge_survivor(&self, credential: &Credential, call: &Call, timeline: &Timeline) -> Verdict {
-        let delay = match self.scope {
-            Scope::Logout(_) | Scope::User(_) | Scope::Tokens(_) => Duration::ZERO,
-            Scope::DisabledUser(_) => DEPROVISIONING_DELAY,
-            Scope::Client => APPLY_DELAY,
+        let (delay, store) = match self.scope {
+            Scope::DisabledUser(_) => (DEPROVISIONING_DELAY, Store::Journal),
+            Scope::Client => (APPLY_DELAY, Store::Documents),
+            _ => (Duration::ZERO, Store::Journal),
         };
         let settled_at = timeline.settled_at(self.call.ended, delay);
-        let Some(settled_at) = settled_at.filter(|time| *time <= call.started) else {
+        let settled_at = settled_at.filter(|time| *time <= call.started);
+        if settled_at.is_none() && !timeline.is_connected_to(call, &self.call, APPLY_DELAY) {
             return Verdict::Excused(Exception::NotYetReplicated);
-        };
+        }
+        let settled_at = settled_at.unwrap_or(call.started);
 
-        let uses_old_disk = timeline.may_use_old_disk(call, settled_at);
-        let until_settled = || timeline.episodes(self.call.started, settled_at);
-        let until_now = || timeline.episodes(self.call.started, call.ended);
+        if timeline.may_use_old_disk(call, settled_at, store) {
+            return Verdict::Excused(match store {
+                Store::Documents => Exception::OldDiskHasOldDocuments,
+                Store::Journal => Exception::OldDiskHasOldSessions,
+            });
+        }
 
-        // The last request of the call is the one that revokes.
-        let revoker = self.call.nodes.last().copied();
-        let has_revoker = |suffered: fn(&Episode, usize) -> bool| {
-            revoker.is_some_and(|node| until_settled().any(|episode| suffered(episode, node)))
+        let has_suffered = |predicate: &dyn Fn(Incident) -> bool| {
+            timeline.has_incident(self.call.started, settled_at, predicate)
         };
-        if has_revoker(Episode::has_unsound_disk) {
+        let has_restarted =
+            |node: &usize| has_suffered(&|incident| incident == Incident::Down(*node));
+        let has_lost_it = |node: &usize| {
+            let mut episodes = timeline.episodes(self.call.started, settled_at);
+            has_suffered(&|incident| incident.destroys(*node, store))
+                || (has_restarted(node) && episodes.any(|episode| episode.has_disk_error(*node)))
+        };
+        let holders = self.find_holders(timeline);
+        if holders.iter().all(has_lost_it) {
             return Verdict::Excused(Exception::LostWithItsDisks);
         }
 
         if matches!(self.scope, Scope::Client) {
             let mut since_issue = timeline.episodes(credential.issued.started, settled_at);
-            return if uses_old_disk {
-                Verdict::Excused(Exception::OldDiskHasOldDocuments)
-            } else if since_issue.any(Episode::has_wrong_clock) {
+            return if since_issue.any(Episode::has_wrong_clock) {
                 Verdict::Excused(Exception::TicketTimesDiffer)
             } else {
                 Verdict::Violation(Promise::RevocationsLast)
             };
         }
 
-        if uses_old_disk {
-            return Verdict::Excused(Exception::OldDiskHasOldSessions);
-        }
-
-        let could_miss_it =
-            until_settled().next().is_some() || credential.issued.ended > self.call.started;
-        if matches!(self.scope, Scope::User(_)) && could_miss_it {
+        if matches!(self.scope, Scope::User(_)) && self.could_miss(credential, timeline) {
             return Verdict::Known(KnownDefect::RevocationMissesSessions);
         }
 
-        let has_older_journal_won = until_now().any(Episode::have_all_restarted)
+        let until_now = || timeline.episodes(self.call.started, call.ended);
+        let has_older_journal_won = until_now().any(|episode| episode.has_lost_all_memory)
             && until_now().any(|episode| episode.has_snapshot_before(settled_at));
-        if has_revoker(Episode::has_restarted) || has_older_journal_won {
+        if holders.iter().all(has_restarted) || has_older_journal_won {
             return Verdict::Known(KnownDefect::JournalsRevocationsIgnored);
         }
 
         Verdict::Violation(Promise::RevocationsLast)
     }
+
+    /// Returns the nodes that certainly have the revocation.
+    fn find_holders(&self, timeline: &Timeline) -> Vec<usize> {
+        // The last request of a call is the one that revokes. The users file is on all nodes.
+        let Some(&revoker) = self.call.nodes.last() else {
+            return (0..NODES).collect();
+        };
+
+        let replicated_at = self.call.ended + APPLY_DELAY;
+        let has_it = |node: &usize| {
+            *node == revoker
+                || timeline
+                    .links
+                    .stayed_in_sync(revoker, *node, self.call.started, replicated_at)
+        };
+        (0..NODES).filter(has_it).collect()
+    }
+
+    /// Returns whether the revoking node may not have known the credential.
+    fn could_miss(&self, credential: &Credential, timeline: &Timeline) -> bool {
+        let started = self.call.started;
+        let known_at = timeline.settled_at(credential.issued.ended, Duration::ZERO);
+        let lacks_sessions = |node: &usize| !timeline.has_sessions(*node, started);
+
+        known_at.is_none_or(|time| time > started)
+            || self.call.nodes.last().is_some_and(lacks_sessions)
+    }
 }
 
-/// Judges the loss of a session in an episode in which all nodes have restarted.
+/// Judges the loss of a session in an episode in which no node has kept it in memory.
 fn judge_loss_in_outage(episode: &Episode) -> Verdict {
-    let lost_disks: Vec<usize> = (0..NODES)
-        .filter(|node| episode.has_lost_disk(*node))
+    let lost_journals: Vec<usize> = (0..NODES)
+        .filter(|node| episode.has_lost(*node, Store::Journal))
         .collect();
 
-    match lost_disks[..] {
+    match lost_journals[..] {
         [] if episode.is_simple_outage() => Verdict::Violation(Promise::SessionsLast),
         [] => Verdict::Known(KnownDefect::RestoreAbandoned),
         [node] if episode.was_gone_before_the_others(node) => {

@@ -1,7 +1,7 @@
 //! Second factors. Once a user has one, the password alone must not open the account or add another.
 
 use super::rules::APPLY_DELAY;
-use super::timeline::{Call, Time, Timeline};
+use super::timeline::{Call, Store, Time, Timeline};
 use super::verdict::{Exception, Promise, Verdict};
 use super::{NODES, UserId};
 
@@ -24,7 +24,13 @@ impl Enrollments {
     ) -> Option<Verdict> {
         self.judge_each(user, timeline, |settled_at| {
             let mut episodes = timeline.episodes(call.started, call.ended);
-            if episodes.any(|episode| episode.has_snapshot_before(settled_at)) {
+            let may_lack_it = if settled_at <= call.started {
+                timeline.may_use_old_disk(call, settled_at, Store::Documents)
+            } else {
+                episodes.any(|episode| episode.has_snapshot_before(settled_at))
+            };
+
+            if may_lack_it {
                 Verdict::Excused(Exception::OldDiskHasOldDocuments)
             } else {
                 Verdict::Violation(Promise::DocumentsLast)
@@ -42,7 +48,7 @@ impl Enrollments {
         self.judge_each(user, timeline, |settled_at| {
             if settled_at > call.started {
                 Verdict::Excused(Exception::NotYetReplicated)
-            } else if timeline.may_use_old_disk(call, settled_at) {
+            } else if timeline.may_use_old_disk(call, settled_at, Store::Documents) {
                 Verdict::Excused(Exception::OldDiskHasOldDocuments)
             } else {
                 Verdict::Violation(Promise::RulesHold)
@@ -67,8 +73,9 @@ impl Enrollments {
                 let settled_at = settled_at.unwrap_or(Time::MAX);
 
                 let is_lost = |node: &usize| {
-                    let mut episodes = timeline.episodes(enrollment.started, settled_at);
-                    episodes.any(|episode| episode.has_lost_disk(*node))
+                    timeline.has_incident(enrollment.started, settled_at, |incident| {
+                        incident.destroys(*node, Store::Documents)
+                    })
                 };
                 if (0..NODES).filter(is_lost).count() > NODES / 2 {
                     Verdict::Excused(Exception::LostWithItsDisks)

@@ -6,6 +6,7 @@
 
 mod credentials;
 mod enrollments;
+mod links;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -14,12 +15,12 @@ mod verdict;
 
 use std::collections::BTreeSet;
 
-use credentials::Credentials;
 pub use credentials::{CredentialKind, Login, Scope};
+use credentials::{Credentials, DEPROVISIONING_DELAY};
 use enrollments::Enrollments;
 use rules::Rules;
 pub use rules::{Document, Receipt, Rule, Write};
-pub use timeline::{Call, Incident, Time, Timeline};
+pub use timeline::{Call, Incident, Store, Time, Timeline};
 pub use verdict::{Finding, Promise, Subject, Verdict};
 
 const NODES: usize = 3;
@@ -92,12 +93,27 @@ impl Model {
         let Login {
             user, has_factor, ..
         } = self.credentials.logins[login];
-        let kind = self.credentials.credentials[credential].kind;
 
         self.pass(Rule::ServiceDisabled(service), login, call);
         if !has_factor {
             self.pass(Rule::MfaRequired(user), login, call);
         }
+
+        let deprovisioned = Call {
+            started: call.started.saturating_sub(DEPROVISIONING_DELAY),
+            ..call.clone()
+        };
+        self.pass(Rule::UserDisabled(user), login, &deprovisioned);
+
+        self.credentials
+            .record_use(credential, call, &self.timeline);
+        self.redeem(credential, call);
+    }
+
+    /// Checks that a credential is not revoked, after something that stems from it has worked.
+    pub fn redeem(&mut self, credential: CredentialId, call: &Call) {
+        let login = self.login_of(credential);
+        let kind = self.credentials.credentials[credential].kind;
 
         let verdict = self.credentials.judge_use(credential, call, &self.timeline);
         let text = format!("the revoked {kind:?} of login {login} works");
@@ -173,8 +189,8 @@ impl Model {
     }
 
     /// Records that a write is sent. From now on the document's rules may be lifted.
-    pub fn begin_write(&mut self, document: Document, now: Time) {
-        self.rules.begin_write(document, now);
+    pub fn begin_write(&mut self, document: Document, rules: &[Rule]) {
+        self.rules.begin_write(document, rules);
     }
 
     /// Records the answer to a write.

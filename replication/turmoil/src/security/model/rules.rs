@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::timeline::{Call, Time, Timeline};
+use super::timeline::{Call, Episode, Store, Time, Timeline};
 use super::verdict::{Exception, Promise, Verdict};
 use super::{Service, UserId};
 
@@ -64,9 +64,11 @@ impl Write {
         let settled_at = timeline.settled_at(self.call.ended, APPLY_DELAY);
 
         receipt.holders.iter().all(|holder| {
-            let mut episodes =
-                timeline.episodes(self.call.started, settled_at.unwrap_or(Time::MAX));
-            episodes.any(|episode| episode.has_lost_disk(*holder))
+            timeline.has_incident(
+                self.call.started,
+                settled_at.unwrap_or(Time::MAX),
+                |incident| incident.destroys(*holder, Store::Documents),
+            )
         })
     }
 }
@@ -75,27 +77,27 @@ impl Write {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     writes: Vec<Write>,
-    /// The documents whose writes are under way, with the start of each.
-    open: Vec<(Document, Time)>,
+    /// The write that is under way: its document, and the rules in it.
+    open: Option<(Document, Vec<Rule>)>,
     /// The reads that found a write to be the latest: its index, and the time of the read.
     confirmations: Vec<(usize, Time)>,
 }
 
 impl Rules {
-    pub(super) fn begin_write(&mut self, document: Document, now: Time) {
-        self.open.push((document, now));
+    pub(super) fn begin_write(&mut self, document: Document, rules: &[Rule]) {
+        self.open = Some((document, rules.to_vec()));
     }
 
     pub(super) fn end_write(&mut self, write: Write) {
-        self.open
-            .retain(|(document, _)| *document != write.document);
+        self.open = None;
         self.writes.push(write);
     }
 
     /// Returns whether some version of a document may have this rule.
     pub(super) fn may_exist(&self, rule: Rule) -> bool {
-        self.open.iter().any(|(open, _)| *open == rule.document())
-            || self.writes.iter().any(|write| write.rules.contains(&rule))
+        let written = self.writes.iter().map(|write| &write.rules);
+        let mut versions = written.chain(self.open.as_ref().map(|(_, rules)| rules));
+        versions.any(|rules| rules.contains(&rule))
     }
 
     /// Judges a call that has passed `rule`. Returns `None` if the rule did not exist.
@@ -106,33 +108,54 @@ impl Rules {
         timeline: &Timeline,
     ) -> Option<Verdict> {
         let document = rule.document();
-        let is_open =
-            |(open, started): &(Document, Time)| *open == document && *started <= call.ended;
-        let index = self
-            .writes
-            .iter()
-            .rposition(|write| write.document == document)?;
-        if self.open.iter().any(is_open) || !self.writes[index].rules.contains(&rule) {
+        if let Some((open, rules)) = &self.open
+            && *open == document
+            && !rules.contains(&rule)
+        {
             return None;
         }
 
+        // The rule holds if one of these writes is in force, whichever of them wins.
+        let newest_first = self.writes.iter().enumerate().rev();
+        let with_rule = newest_first
+            .filter(|(_, write)| write.document == document)
+            .take_while(|(_, write)| write.rules.contains(&rule));
+
+        with_rule
+            .filter(|(_, write)| write.receipt.is_some() && write.call.ended <= call.started)
+            .map(|(index, _)| self.judge_against(index, call, timeline))
+            .max()
+    }
+
+    /// Judges a call that has passed a rule of the write with this index.
+    fn judge_against(&self, index: usize, call: &Call, timeline: &Timeline) -> Verdict {
         let write = &self.writes[index];
-        if write.receipt.is_none() || write.call.ended > call.started {
-            return None;
-        }
-        let since = self.in_force_since(index, timeline);
-        let Some(since) = since.filter(|since| *since <= call.started) else {
-            return Some(Verdict::Excused(if write.may_be_lost(timeline) {
-                Exception::LostWithItsDisks
-            } else {
-                Exception::NotYetReplicated
-            }));
-        };
+        let is_stored = write.document != Document::UsersFile;
 
-        if document != Document::UsersFile && timeline.may_use_old_disk(call, since) {
-            return Some(Verdict::Excused(Exception::OldDiskHasOldDocuments));
+        match self
+            .in_force_since(index, timeline)
+            .filter(|since| *since <= call.started)
+        {
+            Some(since)
+                if is_stored && timeline.may_use_old_disk(call, since, Store::Documents) =>
+            {
+                return Verdict::Excused(Exception::OldDiskHasOldDocuments);
+            }
+            Some(_) => return Verdict::Violation(Promise::RulesHold),
+            None => {}
         }
-        Some(Verdict::Violation(Promise::RulesHold))
+
+        // With a wrong clock, a write can lose against an earlier one that its node did not know.
+        let mut episodes = timeline.episodes(write.call.started, write.call.ended);
+        if timeline.is_connected_to(call, &write.call, APPLY_DELAY)
+            && !episodes.any(Episode::has_wrong_clock)
+        {
+            Verdict::Violation(Promise::RulesHold)
+        } else if write.may_be_lost(timeline) {
+            Verdict::Excused(Exception::LostWithItsDisks)
+        } else {
+            Verdict::Excused(Exception::NotYetReplicated)
+        }
     }
 
     /// Returns since when every node applies a write, unless a later one has replaced it.

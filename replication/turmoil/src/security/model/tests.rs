@@ -149,7 +149,7 @@ fn revocation_must_hold_once_the_nodes_have_met() {
         ),
     ] {
         let (mut model, session) = start();
-        disturb(&mut model, 10, &[Incident::Separation]);
+        disturb(&mut model, 10, &[Incident::Down(0), Incident::Up(0)]);
         revoke(&mut model, scope, 11);
 
         model.grant(session, Service::Portal, &call(12, 1));
@@ -204,6 +204,61 @@ fn sessions_outlast_a_simple_outage() {
 }
 
 #[test]
+fn rule_stays_in_force_while_its_document_changes() {
+    let (mut model, session) = start();
+    require_mfa(&mut model, 3, &[0, 1, 2]);
+    disturb(&mut model, 10, &[Incident::Separation]);
+    require_mfa(&mut model, 11, &[0]);
+
+    model.grant(session, Service::Portal, &call(12, 1));
+
+    assert_eq!(
+        take_verdicts(&mut model),
+        [Verdict::Violation(Promise::RulesHold)]
+    );
+}
+
+#[test]
+fn logout_must_hold_on_connected_nodes_at_once() {
+    let (mut model, session) = start();
+    let two_nodes = [[true, true, false], [true, true, false], [false; 3]];
+    model.timeline.links.set(seconds(1), two_nodes);
+    disturb(&mut model, 10, &[Incident::Separation]);
+    revoke(&mut model, Scope::Logout(0), 20);
+
+    model.grant(session, Service::Portal, &call(23, 2));
+    model.grant(session, Service::Portal, &call(23, 1));
+
+    let expected = [
+        Verdict::Excused(Exception::NotYetReplicated),
+        Verdict::Violation(Promise::RevocationsLast),
+    ];
+    assert_eq!(take_verdicts(&mut model), expected);
+}
+
+#[test]
+fn sessions_outlast_a_rolling_restart() {
+    let (mut model, session) = start();
+    for node in 0..NODES {
+        let at = 10 + 20 * node as u64;
+        disturb(&mut model, at, &[Incident::Down(node), Incident::Up(node)]);
+        model.timeline.links.set(seconds(at), Default::default());
+        model
+            .timeline
+            .links
+            .set(seconds(at + 1), [[true; NODES]; NODES]);
+    }
+    model.timeline.meet(seconds(70));
+
+    model.refuse(session, &call(71, 0));
+
+    assert_eq!(
+        take_verdicts(&mut model),
+        [Verdict::Violation(Promise::SessionsLast)]
+    );
+}
+
+#[test]
 fn second_use_and_second_enrollment_are_violations() {
     let (mut model, _) = start();
 
@@ -222,6 +277,7 @@ fn model_shares_no_code_with_the_product() {
         include_str!("mod.rs"),
         include_str!("credentials.rs"),
         include_str!("enrollments.rs"),
+        include_str!("links.rs"),
         include_str!("rules.rs"),
         include_str!("timeline.rs"),
         include_str!("verdict.rs"),

@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+use super::NODES;
+use super::links::Links;
+
 /// The time since the start of the run.
 pub type Time = Duration;
 
@@ -29,8 +32,10 @@ pub enum Incident {
     /// The node's process has ended, or has been told to.
     Down(usize),
     Up(usize),
-    /// The node's disk was replaced or damaged.
+    /// The node's disk was replaced.
     DiskLost(usize),
+    /// The files of one store on the node's disk were damaged or deleted.
+    StoreLost(usize, Store),
     /// The node's disk was reset to the snapshot of this time.
     DiskReverted(usize, Time),
     /// The node's disk fails, but keeps its contents.
@@ -40,21 +45,45 @@ pub enum Incident {
     Separation,
 }
 
+/// What a node keeps on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Store {
+    Documents,
+    Journal,
+}
+
+impl Incident {
+    /// Returns whether the node loses something of this store.
+    pub fn destroys(self, node: usize, store: Store) -> bool {
+        matches!(self, Self::DiskLost(n) | Self::DiskReverted(n, _) if n == node)
+            || self == Self::StoreLost(node, store)
+    }
+}
+
 /// The faults between two meetings.
 #[derive(Debug, Default)]
 pub struct Episode {
     began: Time,
     met_at: Option<Time>,
     incidents: Vec<(Time, Incident)>,
+    /// Whether at some moment no node had the sessions of before the episode in its memory.
+    pub has_lost_all_memory: bool,
 }
 
-/// All episodes. The first is the formation of the cluster.
+/// The history of the machines.
 #[derive(Debug)]
-pub struct Timeline(Vec<Episode>);
+pub struct Timeline {
+    /// The first episode is the formation of the cluster.
+    episodes: Vec<Episode>,
+    pub links: Links,
+}
 
 impl Default for Timeline {
     fn default() -> Self {
-        Self(vec![Episode::default()])
+        Self {
+            episodes: vec![Episode::default()],
+            links: Links::default(),
+        }
     }
 }
 
@@ -62,29 +91,36 @@ impl Timeline {
     /// Records a fault.
     pub fn record(&mut self, now: Time, incident: Incident) {
         if self.current_episode().is_none() {
-            self.0.push(Episode {
+            self.episodes.push(Episode {
                 began: now,
                 ..Episode::default()
             });
         }
-        let episode = self.0.last_mut().expect("there is an episode");
+        let episode = self.episodes.last_mut().expect("there is an episode");
         episode.incidents.push((now, incident));
+
+        if !(0..NODES).any(|node| self.has_sessions(node, now)) {
+            let episode = self.episodes.last_mut().expect("there is an episode");
+            episode.has_lost_all_memory = true;
+        }
     }
 
     /// Records that the nodes have met.
     pub fn meet(&mut self, now: Time) {
-        let episode = self.0.last_mut().expect("there is an episode");
+        let episode = self.episodes.last_mut().expect("there is an episode");
         episode.met_at.get_or_insert(now);
     }
 
     /// Returns the episode that is under way, or `None` if it is calm.
     pub fn current_episode(&self) -> Option<&Episode> {
-        self.0.last().filter(|episode| episode.met_at.is_none())
+        self.episodes
+            .last()
+            .filter(|episode| episode.met_at.is_none())
     }
 
     /// Returns the episodes that overlap the time from `from` to `to`.
     pub fn episodes(&self, from: Time, to: Time) -> impl Iterator<Item = &Episode> {
-        self.0.iter().filter(move |episode| {
+        self.episodes.iter().filter(move |episode| {
             episode.began <= to && episode.met_at.is_none_or(|met_at| met_at > from)
         })
     }
@@ -97,21 +133,76 @@ impl Timeline {
     /// Returns when a change that was made at `time` is settled, if it needs `delay` of calm to
     /// take effect everywhere.
     pub fn settled_at(&self, time: Time, delay: Duration) -> Option<Time> {
-        self.0.iter().enumerate().find_map(|(index, episode)| {
-            let settled_at = episode.met_at?.max(time) + delay;
-            let next = self.0.get(index + 1);
-            next.is_none_or(|next| settled_at < next.began)
-                .then_some(settled_at)
+        self.episodes
+            .iter()
+            .enumerate()
+            .find_map(|(index, episode)| {
+                let settled_at = episode.met_at?.max(time) + delay;
+                let next = self.episodes.get(index + 1);
+                next.is_none_or(|next| settled_at < next.began)
+                    .then_some(settled_at)
+            })
+    }
+
+    /// Returns whether an incident between `from` and `to` satisfies the predicate.
+    pub fn has_incident(&self, from: Time, to: Time, predicate: impl Fn(Incident) -> bool) -> bool {
+        let mut incidents = self.episodes.iter().flat_map(|episode| &episode.incidents);
+        incidents.any(|(time, incident)| (from..=to).contains(time) && predicate(*incident))
+    }
+
+    /// Returns whether a node certainly has all sessions of before the episode in its memory:
+    /// either it has kept running, or it has copied them from a node that had them.
+    pub fn has_sessions(&self, node: usize, time: Time) -> bool {
+        let Some(episode) = self.episodes(time, time).last() else {
+            return true;
+        };
+        let downs = episode.times_of(Incident::Down(node));
+        let Some(down_at) = downs.into_iter().rfind(|down_at| *down_at <= time) else {
+            return true;
+        };
+
+        (0..NODES).filter(|peer| *peer != node).any(|peer| {
+            // The peer's state counts as of its first restart after this node's.
+            let downs = episode.times_of(Incident::Down(peer));
+            let until = downs.into_iter().find(|other| *other > down_at);
+            let until = until.map_or(time, |until| until.min(time));
+
+            self.links.have_synced(node, peer, down_at, until)
+                && self.has_sessions(peer, down_at - Duration::from_nanos(1))
+                && !episode.times_of(Incident::Down(peer)).contains(&down_at)
         })
     }
 
     /// Returns whether the call may have been answered from a snapshot that is older than `time`.
-    /// A node without a sound disk may have copied from the reverted one.
-    pub fn may_use_old_disk(&self, call: &Call, time: Time) -> bool {
+    /// A node without a sound disk may have copied from the reverted one. That ends when it has met
+    /// a sound peer.
+    pub fn may_use_old_disk(&self, call: &Call, time: Time, store: Store) -> bool {
         self.episodes(call.started, call.ended).any(|episode| {
-            let is_unsound = |node: &usize| episode.has_unsound_disk(*node);
-            episode.has_snapshot_before(time) && call.nodes.iter().any(is_unsound)
+            let is_stale = |node: &usize| {
+                let boots = episode.times_of(Incident::Up(*node));
+                let booted_at = boots.last().copied().unwrap_or_default();
+                let has_met = |peer: usize| {
+                    !episode.has_unsound_disk(peer, store)
+                        && self.links.have_synced(*node, peer, booted_at, call.started)
+                };
+                episode.has_unsound_disk(*node, store) && !(0..NODES).any(has_met)
+            };
+            episode.has_snapshot_before(time) && call.nodes.iter().any(is_stale)
         })
+    }
+
+    /// Returns whether every node of `call` has stayed in sync with the node that made `change`.
+    /// They must then know of the change after `delay`, whatever has happened to other nodes.
+    pub fn is_connected_to(&self, call: &Call, change: &Call, delay: Duration) -> bool {
+        let Some(&author) = change.nodes.last() else {
+            return false;
+        };
+        let has_stayed = |node: &usize| {
+            self.links
+                .stayed_in_sync(author, *node, change.started, call.ended)
+        };
+
+        change.ended + delay <= call.started && call.nodes.iter().all(has_stayed)
     }
 }
 
@@ -127,26 +218,18 @@ impl Episode {
         matching.map(|(time, _)| *time).collect()
     }
 
-    /// Returns whether the node has lost its memory.
-    pub fn has_restarted(&self, node: usize) -> bool {
-        self.has(|incident| incident == Incident::Down(node))
+    /// Returns whether the node has lost something of this store.
+    pub fn has_lost(&self, node: usize, store: Store) -> bool {
+        self.has(|incident| incident.destroys(node, store))
     }
 
-    /// Returns whether all nodes have lost their memory, though perhaps not at the same time.
-    pub fn have_all_restarted(&self) -> bool {
-        (0..super::NODES).all(|node| self.has_restarted(node))
+    /// Returns whether the node's store was lost, or could not be used.
+    pub fn has_unsound_disk(&self, node: usize, store: Store) -> bool {
+        self.has_lost(node, store) || self.has_disk_error(node)
     }
 
-    /// Returns whether the node has lost something that was on its disk.
-    pub fn has_lost_disk(&self, node: usize) -> bool {
-        self.has(|incident| {
-            matches!(incident, Incident::DiskLost(n) | Incident::DiskReverted(n, _) if n == node)
-        })
-    }
-
-    /// Returns whether the node's disk was lost, or could not be used.
-    pub fn has_unsound_disk(&self, node: usize) -> bool {
-        self.has_lost_disk(node) || self.has(|incident| incident == Incident::DiskError(node))
+    pub fn has_disk_error(&self, node: usize) -> bool {
+        self.has(|incident| incident == Incident::DiskError(node))
     }
 
     /// Returns whether a disk was reverted to a snapshot from before `time`.
@@ -166,7 +249,7 @@ impl Episode {
         };
         let up_at = self.times_of(Incident::Up(node)).first().copied();
 
-        let mut others = (0..super::NODES).filter(|other| *other != node);
+        let mut others = (0..NODES).filter(|other| *other != node);
         others.all(|other| {
             let times = self.times_of(Incident::Down(other));
             times.first().is_some_and(|&time| {
@@ -177,7 +260,7 @@ impl Episode {
 
     /// Returns whether all nodes stopped once, and then started together, with no other fault.
     pub fn is_simple_outage(&self) -> bool {
-        let Some((downs, ups)) = self.incidents.split_at_checked(super::NODES) else {
+        let Some((downs, ups)) = self.incidents.split_at_checked(NODES) else {
             return false;
         };
         let is_down = |(_, incident): &(Time, Incident)| matches!(incident, Incident::Down(_));

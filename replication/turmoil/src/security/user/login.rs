@@ -3,7 +3,7 @@
 use castor_loadtest::cas;
 use castor_loadtest::http::HttpRequest;
 
-use super::services::service_url;
+use super::session::service_url;
 use super::{Held, User};
 use crate::client::BASE_URL;
 use crate::files::PASSWORD;
@@ -64,7 +64,11 @@ impl User {
             call: call.clone(),
             has_factor,
         });
-        self.sessions.push(Held { id, secret });
+        self.sessions.push(Held {
+            id,
+            secret,
+            access_token: String::new(),
+        });
 
         let Page::Granted(ticket) = page else {
             return false;
@@ -76,7 +80,8 @@ impl User {
                 .violate(Promise::RulesHold, text, Subject::Login(login));
         }
         self.world.model().grant(id, service, &call);
-        self.validate(login, service, &ticket).await
+        let ticket = self.keep_proof(id, service, ticket);
+        self.validate(ticket).await
     }
 
     /// Changes the password on the account page, and ends the other sessions.
@@ -87,12 +92,7 @@ impl User {
         let Page::PasswordChange(form) = page else {
             return self.note_page(Subject::Attempts(self.id), "opens the password form", &page);
         };
-        if !has_factor {
-            self.note(subject, "opens the password form", "no code was needed");
-            self.world
-                .model()
-                .open_account_without_factor(self.id, &self.browser.call());
-        }
+        self.check_account_access(has_factor);
 
         let new_password = format!("{PASSWORD} {}", clock::elapsed().as_millis());
         let request = form.fill_in(&[
@@ -120,6 +120,46 @@ impl User {
             .end_revocation(open, &self.browser.call(), is_changed);
         if is_changed {
             self.world.count("password changes");
+        }
+    }
+
+    /// Chooses "Sign out everywhere else" on the account page.
+    pub(super) async fn sign_out_elsewhere(&mut self) {
+        let FlowResult { page, has_factor } = self
+            .run_login_flow(format!("{BASE_URL}/account"), None)
+            .await;
+        let Page::Account(Some(form)) = page else {
+            return self.note_page(Subject::Attempts(self.id), "opens the account page", &page);
+        };
+        self.check_account_access(has_factor);
+
+        let open = self
+            .world
+            .model()
+            .begin_revocation(Scope::User(self.id), clock::elapsed());
+        let response = self.browser.send(form.fill_in(&[])).await;
+
+        let is_done = response.is_some_and(|response| response.location().is_some());
+        let outcome = if is_done { "done" } else { "failed" };
+        self.note(Subject::User(self.id), "signs out everywhere else", outcome);
+        self.world
+            .model()
+            .end_revocation(open, &self.browser.call(), is_done);
+        if is_done {
+            self.world.count("sign-outs everywhere else");
+        }
+    }
+
+    fn check_account_access(&self, has_factor: bool) {
+        if !has_factor {
+            self.note(
+                Subject::User(self.id),
+                "opens the account page",
+                "no code was needed",
+            );
+            self.world
+                .model()
+                .open_account_without_factor(self.id, &self.browser.call());
         }
     }
 

@@ -1,8 +1,10 @@
 //! A user who acts at random. The user keeps old cookies, tickets and tokens, and tries them again
 //! as a thief would.
 
+mod cas;
 mod login;
-mod services;
+mod oidc;
+mod session;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::browser::{Browser, Page};
-use super::model::{CredentialId, Promise, Service, Subject, UserId};
+use super::model::{CredentialId, CredentialKind, Promise, Service, Subject, UserId};
 use super::totp::{TotpApp, TotpCode};
 use super::world::{Phase, World};
 use crate::chance::Chance;
@@ -25,6 +27,8 @@ pub const USERS: usize = FILE_USERS + DIRECTORY_USERS;
 
 /// How many sessions, and how many tokens, a user keeps trying.
 const MAX_KEPT: usize = 10;
+/// Tickets and codes expire within seconds, so only the last are worth trying.
+const MAX_KEPT_PROOFS: usize = 3;
 /// How long a user may be unable to log in after the nodes have met. A restarted voter waits for
 /// up to 66 s, and a user who has mistyped codes for a few minutes.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(300);
@@ -42,6 +46,21 @@ pub fn user_name(user: UserId) -> String {
 struct Held {
     id: CredentialId,
     secret: String,
+    /// For a refresh token: the access token that came with it.
+    access_token: String,
+}
+
+/// A service ticket or an authorization code, which may have been used.
+#[derive(Clone)]
+struct Proof {
+    session: CredentialId,
+    service: Service,
+    value: String,
+    /// For a code: the token that it asks for.
+    kind: CredentialKind,
+    /// For a code: the token that it has yielded.
+    token: Option<CredentialId>,
+    issued_at: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -53,6 +72,8 @@ enum Action {
     Authorize,
     Refresh,
     LogOut,
+    RetryProof,
+    SignOutElsewhere,
 }
 
 /// One user.
@@ -63,6 +84,7 @@ pub struct User {
     browser: Browser,
     sessions: Vec<Held>,
     tokens: Vec<Held>,
+    proofs: Vec<Proof>,
     /// The apps whose enrollment was acknowledged, and then those whose enrollment was not. The
     /// newer ones come first.
     apps: Vec<TotpApp>,
@@ -83,6 +105,7 @@ impl User {
             world,
             sessions: Vec::new(),
             tokens: Vec::new(),
+            proofs: Vec::new(),
             apps: Vec::new(),
             enrolled_apps: 0,
             current_app: 0,
@@ -120,6 +143,8 @@ impl User {
             (20, Action::Authorize),
             (20, Action::Refresh),
             (5, Action::LogOut),
+            (14, Action::RetryProof),
+            (1, Action::SignOutElsewhere),
         ]);
         let service = chance.weighted(&[(3, Service::Portal), (1, Service::Wiki)]);
         let session = pick_recent(chance, &self.sessions);
@@ -128,9 +153,14 @@ impl User {
         match (action, session, token) {
             (Action::ReplayTotpCode, ..) => self.replay_totp_code().await,
             (Action::ChangePassword, ..) => self.change_password().await,
+            (Action::SignOutElsewhere, ..) => self.sign_out_elsewhere().await,
+            (Action::RetryProof, ..) => self.retry_proof().await,
             (Action::Visit, Some(session), _) => self.visit(&session, service).await,
             (Action::Authorize, Some(session), _) => self.authorize(&session).await,
-            (Action::Refresh, _, Some(token)) => self.refresh(&token).await,
+            (Action::Refresh, _, Some(token)) => {
+                self.call_userinfo(&token).await;
+                self.refresh(&token).await;
+            }
             (Action::LogOut, Some(session), _) => self.log_out(&session).await,
             _ => drop(self.log_in(service).await),
         }
@@ -139,6 +169,52 @@ impl User {
             if kept.len() > MAX_KEPT {
                 kept.remove(self.browser.chance.below(MAX_KEPT / 2));
             }
+        }
+    }
+
+    /// Presents one of the last tickets or codes, whether it was used or not.
+    async fn retry_proof(&mut self) {
+        self.proofs
+            .drain(..self.proofs.len().saturating_sub(MAX_KEPT_PROOFS));
+        let index = self.browser.chance.below(self.proofs.len());
+
+        match self.proofs.get(index).map(|proof| proof.service) {
+            Some(Service::Notes) => drop(self.redeem_code(index).await),
+            Some(_) => drop(self.validate(index).await),
+            None => {}
+        }
+    }
+
+    /// Keeps a ticket or a code, and returns its index.
+    fn keep_proof(&mut self, session: CredentialId, service: Service, value: String) -> usize {
+        self.proofs.push(Proof {
+            session,
+            service,
+            value,
+            kind: CredentialKind::Session,
+            token: None,
+            issued_at: clock::elapsed(),
+        });
+        self.proofs.len() - 1
+    }
+
+    /// Logs in, and uses the stored CAS service and the OIDC client. Returns whether all has worked.
+    async fn use_all_services(&mut self) -> bool {
+        if !self.log_in(Service::Wiki).await {
+            return false;
+        }
+
+        let session = self
+            .sessions
+            .last()
+            .cloned()
+            .expect("the login has a session");
+        let Some(code) = self.request_code(&session).await else {
+            return false;
+        };
+        match self.redeem_code(code).await {
+            Some(token) => self.refresh(&token).await,
+            None => false,
         }
     }
 
@@ -154,9 +230,9 @@ impl User {
     async fn log_in_eventually(&mut self) {
         let deadline = clock::elapsed() + LOGIN_DEADLINE;
 
-        while !self.log_in(Service::Portal).await {
+        while !self.use_all_services().await {
             if clock::elapsed() > deadline {
-                let text = format!("{} cannot log in", self.name);
+                let text = format!("{} cannot log in to all services", self.name);
                 return self.world.model().violate(
                     Promise::Recovery,
                     text,
