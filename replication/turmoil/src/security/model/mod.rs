@@ -89,6 +89,14 @@ impl Model {
 
     /// Checks that a credential may have given access to a service.
     pub fn grant(&mut self, credential: CredentialId, service: Service, call: &Call) {
+        self.credentials
+            .record_use(credential, call, &self.timeline);
+        self.authorize(credential, service, call);
+    }
+
+    /// Like `grant`, for the access token that came with a refresh token. It can outlast the loss of
+    /// the refresh token, because only that has an entry on the nodes.
+    pub fn authorize(&mut self, credential: CredentialId, service: Service, call: &Call) {
         let login = self.login_of(credential);
         let Login {
             user, has_factor, ..
@@ -105,8 +113,6 @@ impl Model {
         };
         self.pass(Rule::UserDisabled(user), login, &deprovisioned);
 
-        self.credentials
-            .record_use(credential, call, &self.timeline);
         self.redeem(credential, call);
     }
 

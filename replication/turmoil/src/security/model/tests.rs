@@ -259,6 +259,23 @@ fn sessions_outlast_a_rolling_restart() {
 }
 
 #[test]
+fn access_token_does_not_prove_that_its_refresh_token_exists() {
+    let (mut model, session) = start();
+    let token = model.issue_token(session, CredentialKind::OfflineToken, &call(3, 0));
+
+    model.authorize(token, Service::Notes, &call(4, 0));
+    model.refuse(token, &call(9, 0));
+    assert_eq!(take_verdicts(&mut model), []);
+
+    model.grant(token, Service::Notes, &call(10, 0));
+    model.refuse(token, &call(19, 0));
+    assert_eq!(
+        take_verdicts(&mut model),
+        [Verdict::Violation(Promise::SessionsLast)]
+    );
+}
+
+#[test]
 fn second_use_and_second_enrollment_are_violations() {
     let (mut model, _) = start();
 

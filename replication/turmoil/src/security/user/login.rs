@@ -139,7 +139,9 @@ impl User {
             .begin_revocation(Scope::User(self.id), clock::elapsed());
         let response = self.browser.send(form.fill_in(&[])).await;
 
-        let is_done = response.is_some_and(|response| response.location().is_some());
+        // A redirect to the login page asks for a second factor first.
+        let location = response.as_ref().and_then(|response| response.location());
+        let is_done = location.is_some_and(|location| !location.contains("/login"));
         let outcome = if is_done { "done" } else { "failed" };
         self.note(Subject::User(self.id), "signs out everywhere else", outcome);
         self.world

@@ -179,7 +179,7 @@ impl User {
             self.world.count("access tokens accepted");
             self.world
                 .model()
-                .grant(token.id, Service::Notes, &self.browser.call());
+                .authorize(token.id, Service::Notes, &self.browser.call());
         }
     }
 
