@@ -137,7 +137,10 @@ impl KeyManager {
         let Ok(_guard) = self.0.command_lock.try_lock() else {
             return;
         };
-        if !is_leader || status.upgrade == UpgradeState::Open {
+        if !is_leader
+            || status.upgrade == UpgradeState::Open
+            || self.require_majority().await.is_err()
+        {
             return;
         }
         let max_key_age = self.0.live.load().cluster.rotate_keys_after;

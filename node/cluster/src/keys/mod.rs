@@ -26,7 +26,7 @@ use castor_proto::seal::{ClusterKey, KeyId, KeyLineage};
 use castor_proto::ticket::{TicketBody, TicketKind};
 use castor_proto::time::WallMs;
 use castor_replication::driver::{ReplicationError, ReplicationHandle};
-use castor_replication::engine::UpgradeState;
+use castor_replication::engine::{Connectivity, UpgradeState};
 use prometheus::{GaugeVec, Opts, Registry};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -73,6 +73,12 @@ pub enum KeyChangeError {
     /// These nodes do not respond, so the change was not begun.
     #[error("no key was changed: {} cannot be reached. Start all nodes, or run castor members remove for one that will not return", join_names(.0))]
     Unreachable(Vec<NodeName>),
+    /// This node has not met most of its cluster since it started, so it cannot name the missing nodes.
+    #[error(
+        "no key was changed: this node reaches no majority of its seeds. Start all nodes, or remove \
+         those that will not return from cluster.seeds; castor status names them"
+    )]
+    UnknownPeers,
     /// These nodes have not stored the change.
     #[error("{} not applied the change yet. Start {}, or run castor members remove for a node that is \
          gone for good. If the node is running, its log gives the cause. Then run the same \
@@ -306,6 +312,20 @@ impl KeyManager {
         }
     }
 
+    /// Checks that this node is not on the small side of a partition that it cannot see. A node
+    /// that has started alone knows no members, and would take itself for the whole cluster.
+    async fn require_majority(&self) -> Result<(), KeyChangeError> {
+        let status = self.0.handle.status().await?;
+        let has_banned_member = status.peers.iter().any(|peer| self.is_banned(&peer.node));
+
+        match self.0.handle.reachability().connectivity {
+            Connectivity::Minority | Connectivity::Isolated if !has_banned_member => {
+                Err(KeyChangeError::UnknownPeers)
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn install_within(&self, timeout: Duration) -> Result<KeyId, KeyChangeError> {
         self.require_documents()?;
         let status = self.0.handle.status().await?;
@@ -319,6 +339,7 @@ impl KeyManager {
         if !down.is_empty() {
             return Err(KeyChangeError::Unreachable(down));
         }
+        self.require_majority().await?;
 
         let state = self.state();
         let id = match state.next_key() {

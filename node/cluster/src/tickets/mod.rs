@@ -169,6 +169,15 @@ impl Replica {
         self.handle.reachability().connectivity == Connectivity::Complete
     }
 
+    /// Returns whether this node reaches more than half of the nodes, itself included.
+    pub fn reaches_majority(&self) -> bool {
+        let connectivity = self.handle.reachability().connectivity;
+        matches!(
+            connectivity,
+            Connectivity::Complete | Connectivity::Majority
+        )
+    }
+
     /// Waits until the node can serve requests. Returns false on timeout.
     pub async fn wait_until_ready(&self, timeout: Duration) -> bool {
         self.handle.ready_within(timeout).await

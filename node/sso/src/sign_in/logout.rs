@@ -55,6 +55,11 @@ pub async fn log_out(
     destination: Option<LogoutDestination>,
 ) -> Response {
     let cookie = context.read_session_cookie();
+    // The other nodes may have sealed the cookie with a key that has not reached this one.
+    if cookie == SessionCookie::Unusable && !context.sso.tickets.reaches_majority() {
+        return context.error(ErrorPageKind::NotReady);
+    }
+
     // Only a node that has the session knows its user and its services.
     if context.retry_mode() == RetryMode::ByProxy
         && let Some(id) = cookie.id_for_logout()

@@ -1,10 +1,11 @@
-//! Tests the removal of a permanently failed node.
+//! Tests the removal of a permanently failed node, and what a node refuses while others are missing.
 
+use castor_replication::driver::Readiness;
 use serde_json::Value;
 
-use crate::util::TestCluster;
-use crate::util::cluster::eventually;
+use crate::util::cluster::{eventually, wait_until};
 use crate::util::operators::AdminCaller;
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const REMOVE: &str = "/admin/v1/members/remove";
 
@@ -96,4 +97,53 @@ async fn removal_of_live_unknown_or_invalid_node_is_refused() {
             .audit_actions(0)
             .contains(&"NODE_REMOVED".to_owned())
     );
+}
+
+#[tokio::test]
+async fn node_that_has_started_alone_changes_no_key() {
+    let options = ClusterOptions {
+        unreachable_seeds: 2,
+        tune: Some(|engine| engine.bootstrap_wait = 100_000),
+        ..ClusterOptions::default()
+    };
+    let cluster = TestCluster::start_first_node(options).await;
+    let node = &cluster.nodes[0];
+    wait_until("the node serves alone", || {
+        node.handle.readiness() == Readiness::Ready
+    })
+    .await;
+
+    for path in ["/admin/v1/keys/rotate", "/admin/v1/keys/install"] {
+        let (status, text) = node
+            .operators
+            .request(AdminCaller::Socket, "POST", path, "")
+            .await;
+        assert_eq!(status, 409, "{text}");
+        assert!(text.contains("no majority of its seeds"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn isolated_node_confirms_no_logout_with_a_cookie_that_it_cannot_open() {
+    let cluster = TestCluster::three_nodes().await;
+    let isolated = &cluster.nodes[2];
+    for node in &cluster.nodes[..2] {
+        cluster.net.cut(&node.member, &isolated.member);
+    }
+    wait_until("the node is isolated", || {
+        !isolated.tickets.reaches_majority()
+    })
+    .await;
+
+    for (node, status) in [(isolated, 503), (&cluster.nodes[0], 200)] {
+        let mut browser = Browser::new();
+        browser
+            .cookies
+            .insert("TGC".to_owned(), "sealed-with-another-key".to_owned());
+
+        let response = browser.get(&node.router, "/cas/logout").await;
+
+        assert_eq!(response.status, status, "{response:?}");
+        assert_eq!(response.tgc().is_some(), status == 200, "{response:?}");
+    }
 }
