@@ -196,7 +196,11 @@ impl Totals {
                     "{command}: FAILED. Replay it with `make turmoil RUN=\"{command}\"`\n{failure}"
                 );
             }
-            None => println!("{command}: as expected"),
+            None => {
+                let shown = result.iter().flat_map(|report| report.known_defects.keys());
+                let shown: String = shown.map(|defect| format!(", shows {defect}")).collect();
+                println!("{command}: as expected{shown}");
+            }
         }
 
         let Ok(report) = result else { return };

@@ -45,6 +45,7 @@ pub fn plan_episodes(seed: u64) -> Vec<Vec<Step>> {
         disk_errors: chance.percent(30),
         wrong_clocks: chance.percent(30),
         long_waits: chance.percent(50),
+        stragglers: Chance::new(seed, "stragglers").percent(25),
     };
 
     (0..EPISODES)
@@ -61,6 +62,7 @@ struct FaultKinds {
     disk_errors: bool,
     wrong_clocks: bool,
     long_waits: bool,
+    stragglers: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,7 @@ enum NodeState {
 enum Move {
     CrashOne,
     CrashAll,
+    Straggler,
     Partition,
     Pause,
     SetClock,
@@ -116,6 +119,10 @@ impl<'a> Planner<'a> {
             match self.chance.weighted(&[
                 (when(is_any_running, 5), Move::CrashOne),
                 (when(is_any_running, 3), Move::CrashAll),
+                (
+                    when(self.kinds.stragglers && self.steps.is_empty(), 25),
+                    Move::Straggler,
+                ),
                 (when(self.kinds.partitions, 5), Move::Partition),
                 (when(self.kinds.pauses && is_any_running, 3), Move::Pause),
                 (
@@ -126,6 +133,7 @@ impl<'a> Planner<'a> {
             ]) {
                 Move::CrashOne => self.crash_one(),
                 Move::CrashAll => self.crash_all(),
+                Move::Straggler => self.straggle(),
                 Move::Partition => self.partition(),
                 Move::Pause => self.pause(),
                 Move::SetClock => self.set_clock(),
@@ -194,6 +202,29 @@ impl<'a> Planner<'a> {
             self.steps
                 .push((crash(node), self.chance.milliseconds(0..spread_ms)));
         }
+    }
+
+    /// Lets one node fail well before the others, and return before them.
+    fn straggle(&mut self) {
+        let node = self.pick_running();
+        if self.chance.percent(50) {
+            self.steps.push((
+                Fault::Isolate(node),
+                self.chance.milliseconds(5_000..15_000),
+            ));
+            self.steps.push((Fault::Kill(node), Duration::ZERO));
+            self.steps
+                .push((Fault::Heal, self.chance.milliseconds(8_000..25_000)));
+        } else {
+            self.steps.push((
+                Fault::PowerOff(node),
+                self.chance.milliseconds(8_000..25_000),
+            ));
+        }
+
+        self.nodes[node] = NodeState::Down;
+        self.crash_all();
+        self.boot(node);
     }
 
     fn partition(&mut self) {
