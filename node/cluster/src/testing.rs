@@ -112,6 +112,7 @@ impl TestCluster {
             live,
             rng: Rng::system(),
             documents: documents.clone(),
+            has_had_peers: false,
         };
         let key_manager = KeyManager::new(keys, deps, &registry).unwrap();
 

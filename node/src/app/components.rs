@@ -9,6 +9,7 @@ use castor_replication::driver::{NetworkHandle, ReplicationHandle};
 use super::account_sources::AccountSources;
 use super::host::Host;
 use super::missing_entries::MissingEntryMonitor;
+use super::peer_addresses;
 use super::replica::RunningReplica;
 use super::state_folder::StoredState;
 use super::{AppError, documents};
@@ -128,6 +129,7 @@ impl NodeComponents {
             live: live.clone(),
             rng: rng.clone(),
             documents: documents.clone(),
+            has_had_peers: !peer_addresses::read(&peer_addresses::path(&live.load())).is_empty(),
         };
 
         let outbound_metrics = OutboundMetrics::register(registry)?;

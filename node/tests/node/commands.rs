@@ -39,6 +39,31 @@ fn rotation_changes_no_key_while_a_node_is_down() {
 }
 
 #[test]
+fn rotation_changes_no_key_on_a_node_that_has_restarted_alone() {
+    let dir = ClusterDir::new();
+    let first = dir.node("cas1").start();
+    first.wait_ready();
+    let seeds = format!("cluster.seeds={}", first.cluster);
+    let second = dir.node("cas2").set(&seeds).start();
+    second.wait_ready();
+    second.wait_until("cas2 has stored its peers", || {
+        dir.path("cas2/state/peers").exists()
+    });
+    drop([first, second]);
+
+    let alone = dir.existing_node("cas2").set(&seeds).start();
+    alone.wait_ready();
+    let before = run(&alone, "keys list").stdout;
+    let refused = run(&alone, "keys rotate");
+
+    assert_eq!(run(&alone, "keys list").stdout, before);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("no majority of its seeds"),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn renamed_setting_is_stored_under_the_key_that_older_nodes_read() {
     let dir = ClusterDir::new();
     let node = dir.node("cas1").start();

@@ -11,6 +11,7 @@
 //! peers.
 
 mod background;
+mod error;
 mod file;
 mod gossip;
 pub mod state;
@@ -25,7 +26,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::seal::{ClusterKey, KeyId, KeyLineage};
 use castor_proto::ticket::{TicketBody, TicketKind};
 use castor_proto::time::WallMs;
-use castor_replication::driver::{ReplicationError, ReplicationHandle};
+use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::{Connectivity, UpgradeState};
 use prometheus::{GaugeVec, Opts, Registry};
 use tokio::sync::watch;
@@ -38,6 +39,7 @@ use castor_util::boxed;
 use castor_util::clock::{Rng, timer_now};
 use state::{BanEntry, ClusterKeyState, KeyRecord, ManagedKey};
 
+pub use error::KeyChangeError;
 pub use file::ForeignStateError;
 use stored::JoinKeys;
 pub use stored::StoredClusterKeys;
@@ -50,88 +52,6 @@ const BAN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A key is kept this much longer than its sessions, to allow for clock skew.
 const RETENTION_MARGIN_MS: u64 = 600_000;
 
-/// Why a change of keys or members was refused, or not finished.
-#[derive(Debug, thiserror::Error)]
-pub enum KeyChangeError {
-    /// Replication is unavailable.
-    #[error(transparent)]
-    Unavailable(#[from] ReplicationError),
-    /// Another change is under way.
-    #[error(
-        "another change of keys is under way on this node; wait for it, then look at castor keys list"
-    )]
-    Busy,
-    /// A node may still be rolled back to a release that does not support new keys.
-    #[error(
-        "a rollback is still possible, and the older release does not support new keys: run \
-         castor upgrade finish first"
-    )]
-    UpgradePending,
-    /// This node lacks the documents, so it cannot know which keys their secrets need.
-    #[error("no key was changed: this node lacks the cluster's documents; see castor status")]
-    MissingDocuments,
-    /// These nodes do not respond, so the change was not begun.
-    #[error("no key was changed: {} cannot be reached. Start all nodes, or run castor members remove for one that will not return", join_names(.0))]
-    Unreachable(Vec<NodeName>),
-    /// This node has not met most of its cluster since it started, so it cannot name the missing nodes.
-    #[error(
-        "no key was changed: this node reaches no majority of its seeds. Start all nodes, or remove \
-         those that will not return from cluster.seeds; castor status names them"
-    )]
-    UnknownPeers,
-    /// These nodes have not stored the change.
-    #[error("{} not applied the change yet. Start {}, or run castor members remove for a node that is \
-         gone for good. If the node is running, its log gives the cause. Then run the same \
-         command again", list_with_verb(.0), join_names(.0))]
-    NotPropagated(Vec<NodeName>),
-    /// There are too many keys.
-    #[error("the key ring is full: its old keys are needed until {}; raise cluster.rotate_keys_after, \
-         or shorten the session lifetime", .0)]
-    RingFull(String),
-    /// The key is unknown.
-    #[error("there is no such key; castor keys list shows all")]
-    UnknownKey,
-    /// The current key cannot be removed.
-    #[error("this is the current key: run castor keys rotate first")]
-    CurrentKey,
-    /// There is no installed key to promote.
-    #[error("no key is installed that could be used: run castor keys install first")]
-    NoNextKey,
-    /// Sessions that began under the key may still exist.
-    #[error(
-        "sessions that use this key may last until {0}, and would end; use --force to remove it \
-         anyway"
-    )]
-    InUse(String),
-    /// The node is not banned.
-    #[error("{0} is not banned; castor members list shows the banned nodes")]
-    NotBanned(NodeName),
-    /// A node cannot ban itself.
-    #[error("{0} is this node: run the command on another one")]
-    OwnNode(NodeName),
-    /// Secret documents still depend on the key.
-    #[error(
-        "secrets of the cluster still need the old key, because they cannot be stored under the new one: {0}"
-    )]
-    Secrets(String),
-    /// The file cannot be written.
-    #[error("{0}; the service must be able to write there: see node.state_folder")]
-    Store(String),
-}
-
-fn list_with_verb(nodes: &[NodeName]) -> String {
-    format!(
-        "{} {}",
-        join_names(nodes),
-        if nodes.len() == 1 { "has" } else { "have" }
-    )
-}
-
-fn join_names(nodes: &[NodeName]) -> String {
-    let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-    names.join(", ")
-}
-
 /// The dependencies of a [`KeyManager`].
 #[derive(Clone, Debug)]
 pub struct KeyManagerDeps {
@@ -143,6 +63,8 @@ pub struct KeyManagerDeps {
     pub rng: Rng,
     /// The documents, whose data keys are wrapped by the cluster's keys.
     pub documents: Documents,
+    /// Whether an earlier process on this state folder has had peers.
+    pub has_had_peers: bool,
 }
 
 struct KeyManagerInner {
@@ -150,6 +72,7 @@ struct KeyManagerInner {
     live: LiveConfig,
     rng: Rng,
     documents: Documents,
+    has_had_peers: bool,
     path: PathBuf,
     initial_keys: Vec<KeyId>,
     state: Mutex<ClusterKeyState>,
@@ -195,6 +118,7 @@ impl KeyManager {
             live,
             rng,
             documents,
+            has_had_peers,
         } = deps;
         let created_gauge = GaugeVec::new(
             Opts::new(
@@ -210,6 +134,7 @@ impl KeyManager {
             live,
             rng,
             documents,
+            has_had_peers,
             path: stored.path,
             initial_keys: stored.initial_keys,
             lineage: stored.lineage,
@@ -313,13 +238,15 @@ impl KeyManager {
     }
 
     /// Checks that this node is not on the small side of a partition that it cannot see. A node
-    /// that has started alone knows no members, and would take itself for the whole cluster.
+    /// that has restarted alone knows no members, and would take itself for the whole cluster.
     async fn require_majority(&self) -> Result<(), KeyChangeError> {
         let status = self.0.handle.status().await?;
         let has_banned_member = status.peers.iter().any(|peer| self.is_banned(&peer.node));
 
         match self.0.handle.reachability().connectivity {
-            Connectivity::Minority | Connectivity::Isolated if !has_banned_member => {
+            Connectivity::Minority | Connectivity::Isolated
+                if self.0.has_had_peers && !has_banned_member =>
+            {
                 Err(KeyChangeError::UnknownPeers)
             }
             _ => Ok(()),

@@ -1,11 +1,10 @@
 //! Tests the removal of a permanently failed node, and what a node refuses while others are missing.
 
-use castor_replication::driver::Readiness;
 use serde_json::Value;
 
 use crate::util::cluster::{eventually, wait_until};
 use crate::util::operators::AdminCaller;
-use crate::util::{Browser, ClusterOptions, TestCluster};
+use crate::util::{Browser, TestCluster};
 
 const REMOVE: &str = "/admin/v1/members/remove";
 
@@ -97,30 +96,6 @@ async fn removal_of_live_unknown_or_invalid_node_is_refused() {
             .audit_actions(0)
             .contains(&"NODE_REMOVED".to_owned())
     );
-}
-
-#[tokio::test]
-async fn node_that_has_started_alone_changes_no_key() {
-    let options = ClusterOptions {
-        unreachable_seeds: 2,
-        tune: Some(|engine| engine.bootstrap_wait = 100_000),
-        ..ClusterOptions::default()
-    };
-    let cluster = TestCluster::start_first_node(options).await;
-    let node = &cluster.nodes[0];
-    wait_until("the node serves alone", || {
-        node.handle.readiness() == Readiness::Ready
-    })
-    .await;
-
-    for path in ["/admin/v1/keys/rotate", "/admin/v1/keys/install"] {
-        let (status, text) = node
-            .operators
-            .request(AdminCaller::Socket, "POST", path, "")
-            .await;
-        assert_eq!(status, 409, "{text}");
-        assert!(text.contains("no majority of its seeds"), "{text}");
-    }
 }
 
 #[tokio::test]
