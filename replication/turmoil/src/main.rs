@@ -58,7 +58,7 @@ struct Arguments {
     #[arg(long, requires = "scenario", conflicts_with_all = ["seeds", "minutes"])]
     seed: Option<u64>,
     /// Run this many seeds. The default is 10, or with --minutes as many as fit.
-    #[arg(long, requires = "scenario")]
+    #[arg(long, requires = "scenario", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// The first seed.
     #[arg(long, default_value_t = 1)]
@@ -73,7 +73,7 @@ struct Arguments {
     #[arg(long, requires = "scenario")]
     plant: Option<PlantedDefect>,
     /// End the run when it has shown this known defect.
-    #[arg(long, requires = "seed", value_name = "DEFECT")]
+    #[arg(long, requires = "seed", value_name = "DEFECT", value_parser = security::parse_known_defect)]
     until: Option<String>,
     /// Print every event.
     #[arg(long, requires = "seed")]
@@ -98,6 +98,9 @@ enum Scenario {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match (arguments.scenario, arguments.seed) {
+        (Some(Scenario::Tickets), _) if arguments.plant.is_some() || arguments.until.is_some() => {
+            Err("--plant and --until need the scenario `security`".into())
+        }
         (Some(scenario), Some(seed)) => replay(scenario, seed, &arguments),
         (Some(scenario), None) => Ok(run_seeds(scenario, &arguments)),
         (None, _) => run_dose(arguments.jobs),
@@ -175,9 +178,10 @@ fn replay(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<bool, 
         }
         report.print_counts();
         println!(
-            "seed {seed}: {} simulated s, digest {}, {} violations",
+            "seed {seed}: {} simulated s, digest {}, {} known defects, {} violations",
             report.simulated_seconds,
             report.digest,
+            report.known_defects.len(),
             report.violations.len()
         );
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use castor_loadtest::cas::form;
-use castor_loadtest::http::{HttpRequest, HttpResponse};
+use castor_loadtest::http::{CallError, HttpRequest, HttpResponse};
 use http::{HeaderValue, header};
 
 use super::model::{Call, Time};
@@ -141,9 +141,6 @@ impl Browser {
 
     /// Sends a request to this node.
     pub async fn send_to(&mut self, node: usize, mut request: HttpRequest) -> Option<HttpResponse> {
-        if self.nodes.last() != Some(&node) {
-            self.nodes.push(node);
-        }
         let cookies: Vec<String> = self
             .cookies
             .iter()
@@ -155,7 +152,12 @@ impl Browser {
         }
 
         self.world.count("requests");
-        let response = self.http.call(node, request).await.ok()?;
+        let response = self.http.call(node, request).await;
+        let is_received = !matches!(response, Err(CallError::Connect(_)));
+        if is_received && self.nodes.last() != Some(&node) {
+            self.nodes.push(node);
+        }
+        let response = response.ok()?;
 
         for line in response.headers.get_all(header::SET_COOKIE) {
             let pair = line

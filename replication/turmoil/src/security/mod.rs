@@ -25,7 +25,7 @@ use crate::cluster::{BootDisk, Fault, NodeHealth, SimCluster};
 use crate::machine::{clock, socket};
 use crate::planted::PlantedDefect;
 use crate::report::RunReport;
-use model::{Promise, Subject};
+use model::{KnownDefect, Promise, Subject};
 use operator::Operator;
 use user::{USERS, User};
 use world::{Phase, World};
@@ -41,6 +41,13 @@ const RECOVERY_DEADLINE: Duration = Duration::from_secs(150);
 const VOTER_START_TIME: Duration = Duration::from_secs(66);
 /// How long a service manager waits before it starts a node again.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+/// Checks the name of a known defect.
+pub fn parse_known_defect(name: &str) -> Result<String, String> {
+    let names = KnownDefect::ALL.map(|defect| format!("{defect:?}"));
+    let known = names.iter().find(|known| *known == name).cloned();
+    known.ok_or_else(|| format!("the known defects are {}", names.join(", ")))
+}
 
 /// Runs a seed, up to the first violation, or to the first case of the known defect `until`.
 pub fn run(

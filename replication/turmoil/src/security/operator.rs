@@ -170,6 +170,12 @@ impl Operator {
             &answer,
         );
 
+        if answer
+            .as_ref()
+            .is_err_and(|error| error.contains("does not have the sessions yet"))
+        {
+            return self.world.model().cancel_revocation(open);
+        }
         self.world
             .model()
             .end_revocation(open, &self.browser.call(), answer.is_ok());

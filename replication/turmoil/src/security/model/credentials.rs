@@ -67,6 +67,8 @@ struct Revocation {
     scope: Scope,
     call: Call,
     is_acknowledged: bool,
+    /// Whether it has certainly had no effect.
+    is_void: bool,
 }
 
 /// All logins, credentials and revocations.
@@ -104,6 +106,7 @@ impl Credentials {
                 nodes: Vec::new(),
             },
             is_acknowledged: false,
+            is_void: false,
         });
         self.revocations.len() - 1
     }
@@ -112,6 +115,11 @@ impl Credentials {
         let revocation = &mut self.revocations[index];
         revocation.call = call.clone();
         revocation.is_acknowledged = is_acknowledged;
+        revocation.is_void = !is_acknowledged && call.nodes.is_empty();
+    }
+
+    pub(super) fn cancel_revocation(&mut self, index: usize) {
+        self.revocations[index].is_void = true;
     }
 
     /// Records that a credential has worked.
@@ -163,7 +171,11 @@ impl Credentials {
                 || (self.concerns(revocation, credential)
                     && over_at.is_none_or(|at| at > worked_at))
         };
-        if self.revocations.iter().any(may_have_ended_it) {
+        let mut made = self
+            .revocations
+            .iter()
+            .filter(|revocation| !revocation.is_void);
+        if made.any(may_have_ended_it) {
             return None;
         }
 

@@ -21,7 +21,7 @@ use enrollments::Enrollments;
 use rules::Rules;
 pub use rules::{Document, Receipt, Rule, Write};
 pub use timeline::{Call, Incident, Store, Time, Timeline};
-pub use verdict::{Finding, Promise, Subject, Verdict};
+pub use verdict::{Finding, KnownDefect, Promise, Subject, Verdict};
 
 const NODES: usize = 3;
 
@@ -192,6 +192,11 @@ impl Model {
     pub fn end_revocation(&mut self, open: OpenRevocation, call: &Call, is_acknowledged: bool) {
         self.credentials
             .end_revocation(open.0, call, is_acknowledged);
+    }
+
+    /// Records that a revocation was refused before it could have any effect.
+    pub fn cancel_revocation(&mut self, open: OpenRevocation) {
+        self.credentials.cancel_revocation(open.0);
     }
 
     /// Records that a write is sent. From now on the document's rules may be lifted.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::verdict::{Exception, KnownDefect};
+use super::verdict::Exception;
 use super::*;
 
 const ADA: UserId = 0;
@@ -269,6 +269,24 @@ fn access_token_does_not_prove_that_its_refresh_token_exists() {
 
     model.grant(token, Service::Notes, &call(10, 0));
     model.refuse(token, &call(19, 0));
+    assert_eq!(
+        take_verdicts(&mut model),
+        [Verdict::Violation(Promise::SessionsLast)]
+    );
+}
+
+#[test]
+fn revocation_that_reached_no_node_excuses_no_loss() {
+    let (mut model, session) = start();
+    let open = model.begin_revocation(Scope::User(ADA), seconds(5));
+    let undelivered = Call {
+        nodes: Vec::new(),
+        ..call(5, 0)
+    };
+    model.end_revocation(open, &undelivered, false);
+
+    model.refuse(session, &call(30, 0));
+
     assert_eq!(
         take_verdicts(&mut model),
         [Verdict::Violation(Promise::SessionsLast)]

@@ -53,6 +53,15 @@ pub enum KnownDefect {
     RestoreAbandoned,
 }
 
+impl KnownDefect {
+    pub const ALL: [Self; 4] = [
+        Self::RevocationMissesSessions,
+        Self::JournalsRevocationsIgnored,
+        Self::OlderStateReplacesNewer,
+        Self::RestoreAbandoned,
+    ];
+}
+
 /// What a finding and the lines of a history are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
