@@ -339,8 +339,10 @@ groups:
           runbook_url: docs/reference/alerts.md#castorfault
 
       ## A [background task](../internals/tasks.md) has panicked or ended, which is a bug. The node restarts it, and is `degraded` until it has
-      ## run for five minutes. The log has the cause: report it. If the task keeps failing on all nodes, changes of definitions, settings
-      ## and accounts may not take effect. Undo the last change.
+      ## run for five minutes. The alert lasts for an hour. The log has the cause: report it. If the task cannot be restarted, or keeps
+      ## failing while a peer is healthy, the node drains and exits with code 1. The node that has run longest does not exit, so
+      ## restart it yourself. If the task keeps failing on all nodes, changes of definitions, settings and accounts may not take
+      ## effect. Undo the last change.
       - alert: CastorTaskFailed
         expr: |
           (
