@@ -1,5 +1,6 @@
 //! An operator who acts at random, through the administration API and the users file.
 
+use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,6 +43,25 @@ enum Action {
     ToggleUser,
     Post(&'static str),
     RemoveMember,
+}
+
+/// Why a call of the administration API has not succeeded.
+enum AdminCallError {
+    NoAnswer,
+    /// The node is still starting, and has done nothing.
+    NoSessionsYet,
+    /// The status and the body of any other error.
+    Refused(u16, String),
+}
+
+impl fmt::Display for AdminCallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoAnswer => f.write_str("no answer"),
+            Self::NoSessionsYet => f.write_str("503, the node has no sessions yet"),
+            Self::Refused(status, body) => write!(f, "{status} {body}"),
+        }
+    }
 }
 
 /// The operator.
@@ -170,10 +190,7 @@ impl Operator {
             &answer,
         );
 
-        if answer
-            .as_ref()
-            .is_err_and(|error| error.contains("does not have the sessions yet"))
-        {
+        if matches!(answer, Err(AdminCallError::NoSessionsYet)) {
             return self.world.model().cancel_revocation(open);
         }
         self.world
@@ -354,12 +371,12 @@ impl Operator {
         rules.filter(|rule| rule.document() == document).collect()
     }
 
-    /// Calls the API of a node, or of any. The error describes a refusal, or the lack of an answer.
+    /// Calls the API of a node, or of any.
     async fn call(
         &mut self,
         node: Option<usize>,
         mut request: HttpRequest,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, AdminCallError> {
         let token =
             HeaderValue::try_from(format!("Bearer {ADMIN_TOKEN}")).expect("the token is ASCII");
         request.headers.insert(header::AUTHORIZATION, token);
@@ -369,14 +386,21 @@ impl Operator {
             Some(node) => self.browser.send_to(node, request).await,
             None => self.browser.send(request).await,
         };
-        let response = response.ok_or("no answer")?;
+        let response = response.ok_or(AdminCallError::NoAnswer)?;
 
         match response.status.as_u16() {
             200..300 => Ok(serde_json::from_slice(&response.body).unwrap_or_default()),
-            status @ (404 | 409 | 503) => Err(format!("{status} {}", response.text())),
-            status @ (500 | 507) if self.has_failing_disk() => {
-                Err(format!("{status} {}", response.text()))
+            503 if response.text().contains("does not have the sessions yet") => {
+                Err(AdminCallError::NoSessionsYet)
             }
+            status @ (404 | 409 | 503) => Err(AdminCallError::Refused(
+                status,
+                response.text().into_owned(),
+            )),
+            status @ (500 | 507) if self.has_failing_disk() => Err(AdminCallError::Refused(
+                status,
+                response.text().into_owned(),
+            )),
             _ => {
                 let text = describe_unexpected(&response);
                 self.world.model().violate(
@@ -384,7 +408,7 @@ impl Operator {
                     text.clone(),
                     Subject::Cluster,
                 );
-                Err(text)
+                Err(AdminCallError::Refused(response.status.as_u16(), text))
             }
         }
     }
@@ -396,8 +420,10 @@ impl Operator {
         episode.is_some_and(|episode| episode.has_disk_error(self.browser.call().nodes[0]))
     }
 
-    fn note(&self, subject: Subject, action: &str, answer: &Result<Value, String>) {
-        let outcome = answer.as_ref().map_or_else(Clone::clone, Value::to_string);
+    fn note(&self, subject: Subject, action: &str, answer: &Result<Value, AdminCallError>) {
+        let outcome = answer
+            .as_ref()
+            .map_or_else(ToString::to_string, Value::to_string);
         let nodes = self.browser.call().nodes;
         self.world.note(
             subject,
