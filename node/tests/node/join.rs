@@ -321,6 +321,17 @@ fn invalid_token_writes_nothing() {
         "{}",
         output.stderr
     );
+
+    // A clone of the host has the configuration of the original.
+    let pki = dir.path_string("cas1/pki");
+    let config = dir.path_string("cas1/castor.toml");
+    let join_clone = ["join", "--name", "cas2", "--dir", &pki, "--config", &config];
+    let output = castor_with_input(&join_clone, &token);
+    assert!(
+        output.code == 2 && output.stderr.contains("Change node.name"),
+        "{}",
+        output.stderr
+    );
     assert_eq!(dir.read("cas1/pki/node.pem"), certificate);
 }
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::create_private_dir;
-use castor_config::{self as config, Config, ConfigSources};
+use castor_config::{self as config, Config, ConfigSources, JOIN_CA, JOIN_KEYRING};
 use castor_proto::ids::NodeName;
 use castor_proto::voters::VoterSet;
 use castor_services::file::list_definitions;
@@ -49,8 +49,8 @@ const GENERATED_SETTINGS: [&str; 15] = [
     "cluster.ca_file",
     "cluster.keyring_file",
 ];
-/// Files that `install` and `castor join` create for each node. They must not be copied to another
-/// node.
+/// Files that `install` and `castor join` create for each node. They are not exported among its other
+/// files.
 const INSTALLED_FILES: [&str; 9] = [
     "castor.toml",
     "pki/ca.pem",
@@ -85,6 +85,10 @@ pub(super) struct NodeExport {
     settings: String,
     /// The current key ring.
     ring: String,
+    /// The CA of the join token, if the node trusts one.
+    join_ca: Option<String>,
+    /// The join key of that token.
+    join_keyring: Option<String>,
     /// The users file. It is base64-encoded, like the files below.
     users: String,
     services: BTreeMap<String, String>,
@@ -141,6 +145,8 @@ pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<NodeExport> {
         external_paths: find_external_paths(&settings, folder),
         settings,
         ring,
+        join_ca: read_optional(&config.cluster.join_ca_file())?,
+        join_keyring: read_optional(&config.cluster.join_keyring_file())?,
         users: encode(&config.authn.file.path)?,
         services: service_files,
         files: extra_files,
@@ -215,6 +221,10 @@ fn read_base64(path: &Path, budget: &mut u64) -> anyhow::Result<String> {
 fn read_text(path: &Path) -> anyhow::Result<String> {
     castor_config::source::read_up_to(path, MAX_EXPORT_BYTES)
         .with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn read_optional(path: &Path) -> anyhow::Result<Option<String>> {
+    path.exists().then(|| read_text(path)).transpose()
 }
 
 /// Returns the existing paths outside `folder` that the settings refer to.
@@ -309,6 +319,14 @@ pub(super) fn apply_export(
     let (settings, overridden) = extract_common_settings(&export.settings, planned)?;
     put(COMMON_SETTINGS_FILE, settings.as_bytes())?;
     put("authority/keyring", export.ring.as_bytes())?;
+    for (name, text) in [
+        (JOIN_CA, &export.join_ca),
+        (JOIN_KEYRING, &export.join_keyring),
+    ] {
+        if let Some(text) = text {
+            put(&format!("authority/{name}"), text.as_bytes())?;
+        }
+    }
     put("users.toml", &decode_base64("users.toml", &export.users)?)?;
     notes.extend(sync_directory(
         &dir.join("services"),

@@ -27,6 +27,7 @@ use super::secrets::{
 use super::templates::{self, NginxTemplateParams, NodeTemplateParams, REQUEST_ID_HEADER};
 use super::{create_private_dir, random_password, voters};
 use castor_authn::password;
+use castor_config::{JOIN_CA, JOIN_KEYRING};
 use castor_services::file::{FALLBACK_ORDER, list_definitions, scan_folder};
 use castor_url::Url;
 use castor_util::clock::Rng;
@@ -432,6 +433,14 @@ impl SetupWriter<'_> {
         files.extend(
             ["node.pem", "node.key", "http.pem", "http.key"].map(|name| pki(&per_node, name)),
         );
+
+        // Without these, the node would refuse the hosts that have joined with a token.
+        for (relative, path) in [JOIN_CA, JOIN_KEYRING].map(|shared| pki(&ca_dir, shared)) {
+            if path.exists() && !self.dir.join(common::FILES_DIR).join(&relative).exists() {
+                files.push((relative, path));
+            }
+        }
+
         let services = self.dir.join("services");
         for path in list_definitions(&services)? {
             let relative = path.strip_prefix(&services)?.display().to_string();

@@ -25,6 +25,8 @@ use crate::{CommandError, CommandResult, print, print_json};
 /// Mode of a secret that root writes for the service, which reads it through its group.
 const GROUP_READABLE: u32 = 0o640;
 
+const NAME_VARIABLE: &str = "CASTOR_NODE__NAME";
+
 /// Makes this host a node of the cluster of a join token. It writes the node's certificate and
 /// keys, and keeps neither the token nor its CA key.
 #[derive(Debug, Args)]
@@ -42,7 +44,7 @@ pub(crate) struct JoinArgs {
     token_file: PathBuf,
     /// Node name. Defaults to node.name in the configuration file, the node of the token, or the
     /// host name.
-    #[arg(long, value_name = "NODE", value_parser = NodeName::parse, env = "CASTOR_NODE__NAME")]
+    #[arg(long, value_name = "NODE", value_parser = NodeName::parse, env = NAME_VARIABLE)]
     name: Option<NodeName>,
     /// Refuses a token of a cluster with another name.
     #[arg(long, value_name = "NAME", env = "CASTOR_CLUSTER__NAME")]
@@ -80,6 +82,15 @@ enum JoinError {
     #[error("the token is for the cluster {of_token}, but cluster.name is {configured}")]
     ClusterNameMismatch {
         of_token: String,
+        configured: String,
+    },
+    #[error(
+        "{} has node.name = \"{configured}\", so the node would reject a certificate for {requested}. Change node.name first. If this host is a clone of {configured}, also change its addresses there, and empty its state folder",
+        .config.display()
+    )]
+    NodeNameMismatch {
+        config: PathBuf,
+        requested: NodeName,
         configured: String,
     },
     #[error(
@@ -205,12 +216,35 @@ fn choose_name(
     token: &JoinToken,
 ) -> anyhow::Result<NodeName> {
     Ok(match (&args.name, configured, &token.identity) {
-        (Some(name), ..) => name.clone(),
+        (Some(name), Some(configured), _) => {
+            check_configured_name(args, name, configured)?;
+            name.clone()
+        }
+        (Some(name), None, _) => name.clone(),
         (None, Some(name), _) => NodeName::parse(name)?,
         (None, None, TokenIdentity::Node { name, .. }) => NodeName::parse(name)?,
         (None, None, TokenIdentity::Signer { .. }) => {
             host_node_name().map_err(|message| anyhow!("--name: {message}"))?
         }
+    })
+}
+
+/// Fails if the node would start under another name than that of its new certificate.
+fn check_configured_name(
+    args: &JoinArgs,
+    name: &NodeName,
+    configured: &str,
+) -> Result<(), JoinError> {
+    // The server also prefers the environment to its file.
+    let is_overridden = std::env::var_os(NAME_VARIABLE).is_some_and(|value| value == name.as_str());
+    if name.as_str() == configured || is_overridden || args.no_config || args.trust_only {
+        return Ok(());
+    }
+
+    Err(JoinError::NodeNameMismatch {
+        config: args.config.clone(),
+        requested: name.clone(),
+        configured: configured.to_owned(),
     })
 }
 

@@ -437,6 +437,10 @@ fn added_node_gets_exported_configuration() {
     )
     .unwrap();
     std::fs::write(host.join("ldap-password"), "secret").unwrap();
+    for name in [JOIN_CA, JOIN_KEYRING] {
+        std::fs::write(setup.folder().join("authority").join(name), "replaced").unwrap();
+        std::fs::write(host.join("pki").join(name), name).unwrap();
+    }
     for entry in std::fs::read_dir(host.join("services")).unwrap() {
         std::fs::remove_file(entry.unwrap().path()).unwrap();
     }
@@ -479,6 +483,10 @@ fn added_node_gets_exported_configuration() {
     );
     assert_eq!(read("files").matches("services/").count(), 1);
     assert!(read("pki/keyring").ends_with("# rotated\n"));
+    for name in [JOIN_CA, JOIN_KEYRING] {
+        assert_eq!(read(&format!("pki/{name}")), name);
+        assert!(read("files").contains(&format!("\npki/{name}\n")));
+    }
 
     // An export from another cluster is rejected.
     let other = SetupFixture::new();
