@@ -406,6 +406,7 @@ groups:
       ## | A [directory](../operating/directory.md#failover-and-outages) has been unusable since the node started, or does not return many logged-in users | | Check the setting that `castor status` names. If the users were removed on purpose, run `castor sessions end` for them |
       ## | SAML metadata cannot be refreshed | | See [CastorSamlMetadataNotRenewed](#castorsamlmetadatanotrenewed) |
       ## | The journal cannot be written | Sessions would not survive a crash of all nodes | See [CastorJournalNotCurrent](#castorjournalnotcurrent) |
+      ## | The journal cannot be opened | Its sessions may be pending | Correct the error that `castor status` shows. The node needs no restart |
       ## | A background task keeps failing | Its work is delayed or not done | See [CastorTaskFailed](#castortaskfailed) |
       - alert: CastorDegraded
         expr: |
@@ -416,7 +417,7 @@ groups:
           severity: warning
         annotations:
           summary: A Castor node is running with incomplete data.
-          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, runs without a directory, cannot write its journal, or has a failing task."
+          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, runs without a directory, cannot open or write its journal, or has a failing task."
           runbook_url: docs/reference/alerts.md#castordegraded
 
       ## The [session journal](../operating/journal.md) is on, but sessions would not survive a crash of all nodes. Logins still work.
@@ -439,6 +440,34 @@ groups:
           summary: Sessions would not survive a crash of all Castor nodes.
           description: "A node of {{ $labels.job }} has no current session journal. castor doctor names it."
           runbook_url: docs/reference/alerts.md#castorjournalnotcurrent
+
+      ## After an outage, sessions and offline tokens are in the journals, but not in the cluster. New logins work. Usually the journal of
+      ## one node is missing, and the sessions return when that node does. `castor status` names it. Follow
+      ## [After an outage](../operating/journal.md#after-an-outage).
+      # Every node reports the state of the whole cluster.
+      - alert: CastorSessionsPending
+        expr: group by (job) (castor_journal_restore_pending == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Castor has not restored the sessions after an outage.
+          description: "Sessions of {{ $labels.job }} are set aside. castor status says whose journal is missing, and what to do."
+          runbook_url: docs/reference/alerts.md#castorsessionspending
+
+      ## Sessions and offline tokens in the node's journal cannot be restored, and their users must log in again. `castor status` on the
+      ## node says why. If the journal was damaged, check the disk. The alert ends after a day or a restart, or with
+      ## [`castor journal discard`](../operating/journal.md#discarding-the-journals) on that node.
+      - alert: CastorSessionsLost
+        expr: |
+          (castor_journal_sessions_lost == 1)
+          * on (job, instance) group_left (name) instance:castor_node:info
+        labels:
+          severity: warning
+        annotations:
+          summary: Castor has lost sessions in an outage.
+          description: "{{ or $labels.name $labels.instance }} cannot restore the sessions in its journal. castor status says why."
+          runbook_url: docs/reference/alerts.md#castorsessionslost
 
       ## The node cannot [refresh SAML metadata](../operating/saml.md#fetch-saml-metadata). The server does not respond, or the document is older
       ## than the previous one, has expired, or is signed with another key. `castor saml list` on the node shows the cause, and when the

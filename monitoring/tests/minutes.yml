@@ -403,6 +403,24 @@ tests:
       - {eval_time: 26m, expr: *firing, exp_samples: [{labels: '{alertname="CastorJournalNotCurrent",severity="warning"}', value: 1}]}
       - {eval_time: 32m, expr: *firing, exp_samples: []}
 
+  - name: a host is late after an outage, and after the next one its sessions are lost
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x30'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x30'}
+      - {series: 'castor_journal_restore_pending{job="castor",instance="a"}', values: '1+0x2 0+0x6 1+0x9 0+0x10'}
+      - {series: 'castor_journal_sessions_lost{job="castor",instance="a"}', values: '0+0x19 1+0x4 0+0x5'}
+      - {series: 'up{job="castor",instance="b"}', values: '1+0x30'}
+      - {series: 'castor_ready{job="castor",instance="b"}', values: '1+0x30'}
+      - {series: 'castor_journal_restore_pending{job="castor",instance="b"}', values: '1+0x2 0+0x6 1+0x9 0+0x10'}
+      - {series: 'castor_journal_sessions_lost{job="castor",instance="b"}', values: '0+0x30'}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing, exp_samples: []}
+      - {eval_time: 14m, expr: *firing, exp_samples: []}
+      - {eval_time: 16m, expr: *firing, exp_samples: [{labels: '{alertname="CastorSessionsPending",severity="warning"}', value: 1}]}
+      - {eval_time: 22m, expr: *firing, exp_samples: [{labels: '{alertname="CastorSessionsLost",severity="warning"}', value: 1}]}
+      - {eval_time: 27m, expr: *firing, exp_samples: []}
+
   - name: a broken link hides the state of a journal
     interval: 1m
     input_series:

@@ -56,7 +56,7 @@ pub enum RestoreStage {
     LoadingSessions,
     /// It has read the sessions.
     Loaded,
-    /// It will not read the sessions.
+    /// It will not read the sessions before it serves.
     Skipped,
     /// It serves, or is about to.
     Active,
@@ -136,16 +136,19 @@ pub struct RestoreOffer {
     pub ticket_time: Option<TicketTime>,
 }
 
+impl JournalContents {
+    pub(crate) fn is_valid(&self) -> bool {
+        self.roster.len() <= MAX_ROSTER
+            && self.roster.iter().all(|member| member.node.is_valid())
+            && self.written_at <= MAX_TICKET_TIME
+            && self.written_wall.as_millis() <= MAX_TICKET_TIME.as_millis()
+    }
+}
+
 impl JournalHeader {
     /// Checks the limits of a decoded header.
     pub fn is_valid(&self) -> bool {
-        let has_valid_contents = self.contents.as_ref().is_none_or(|contents| {
-            contents.roster.len() <= MAX_ROSTER
-                && contents.roster.iter().all(|member| member.node.is_valid())
-                && contents.written_at <= MAX_TICKET_TIME
-                && contents.written_wall.as_millis() <= MAX_TICKET_TIME.as_millis()
-        });
-        has_valid_contents
+        self.contents.as_ref().is_none_or(JournalContents::is_valid)
             && self.never_served.len() <= MAX_NEVER_SERVED
             && self.serving_since <= MAX_TICKET_TIME
             && self.members.len() <= MAX_MEMBERS

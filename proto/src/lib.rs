@@ -14,6 +14,7 @@
 //!
 //! This crate has no clock, random source or I/O: times, nonces and keys are passed as arguments.
 
+pub mod archive;
 pub mod codec;
 pub mod delta;
 pub mod error;

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::archive::ArchiveReport;
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::delta::{Entry, ServiceKey, ServiceUse};
 use crate::failures::{self, FailureCounter};
@@ -293,6 +294,9 @@ pub enum PeerMessage {
     /// The state of the sender's journal. It is sent only to a peer that has announced a journal,
     /// so it needs no new wire version.
     Journal(Box<JournalReport>),
+    /// The journals that the sender has set aside. It is sent only to a peer that has announced an
+    /// archive.
+    Archive(Box<ArchiveReport>),
 }
 
 /// The three lanes of a link. Each message has its lane, so that claims never wait behind bulk data.
@@ -361,7 +365,8 @@ impl PeerMessage {
             | Self::StreamStart { .. }
             | Self::Deltas { .. }
             | Self::DeltasAck { .. }
-            | Self::Journal(_) => Lane::Stream,
+            | Self::Journal(_)
+            | Self::Archive(_) => Lane::Stream,
             Self::ShardRequest { .. }
             | Self::ShardPart { .. }
             | Self::CompareRequest { .. }
@@ -428,6 +433,7 @@ impl PeerMessage {
             } => position.is_valid() && digests.is_valid(),
             Self::Failures { counters } => failures::are_valid(counters),
             Self::Journal(report) => report.is_valid(),
+            Self::Archive(report) => report.is_valid(),
             Self::Stored { .. }
             | Self::Find { .. }
             | Self::Found { entry: None, .. }

@@ -58,6 +58,10 @@ pub struct SessionsEnded {
     /// nodes have. Present only if all sessions of a user, or of all users, were selected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_confirmed: Option<bool>,
+    /// Whether a journal that is kept after a long outage may have matching sessions. They return if
+    /// the clocks turn out to have been ahead.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_in_journal: bool,
     /// Whether more sessions match.
     pub more: bool,
     /// Present only if a search by user name found no session.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::journal::{CrashSafety, JournalInfo, RestoreInfo};
+use crate::journal::{CrashSafety, JournalInfo, JournalProblem, RestoreInfo};
 
 /// `GET /status` and `GET /admin/v1/status`. An overloaded node omits most fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -146,20 +146,34 @@ impl NodeStatus {
         self.journal.as_ref()?.restore.as_ref()
     }
 
+    /// Returns the restore, if only its wait for a journal or a clock keeps the node from serving.
+    pub fn waiting_restore(&self) -> Option<&RestoreInfo> {
+        let blocked = self.bootstrap.as_ref()?.blocked.as_deref()?;
+        let restore = self.restore().filter(|restore| restore.remedy().is_some());
+        restore.filter(|_| matches!(blocked, "journal" | "unreached_nodes"))
+    }
+
+    /// Returns what keeps sessions from being restored.
+    pub fn journal_problems(&self) -> &[JournalProblem] {
+        self.journal
+            .as_ref()
+            .map_or(&[], |journal| &journal.problems)
+    }
+
     /// Returns why the node does not become ready, and the remedy.
     pub fn explain_block(&self) -> Option<(String, String)> {
         if let Some(missing) = &self.missing_documents {
             return Some((missing.detail.clone(), missing.remedy.clone()));
         }
 
-        let bootstrap = self.bootstrap.as_ref()?;
-        let blocked = bootstrap.blocked.as_deref()?;
-        if matches!(blocked, "journal" | "unreached_nodes")
-            && let Some(restore) = self.restore()
-            && let Some(remedy) = restore.remedy()
-        {
-            return Some((format!("the restore is {}", restore.detail), remedy));
+        if let Some(restore) = self.waiting_restore() {
+            return Some((
+                format!("the restore is {}", restore.detail),
+                restore.remedy()?,
+            ));
         }
+
+        let bootstrap = self.bootstrap.as_ref()?;
         Some((
             bootstrap.explain_block()?.to_owned(),
             bootstrap.remedy().to_owned(),

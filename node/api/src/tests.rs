@@ -37,6 +37,8 @@ fn assert_all_types_parse(text: &str) {
     assert_parses::<factors::FactorsRebound>(text);
     assert_parses::<factors::FactorsMoved>(text);
     assert_parses::<journal::JournalInfo>(text);
+    assert_parses::<journal::PendingRestoreInfo>(text);
+    assert_parses::<journal::JournalProblem>(text);
     assert_parses::<keys::ClusterKeyList>(text);
     assert_parses::<keys::ClusterKeyInfo>(text);
     assert_parses::<keys::KeyRingExport>(text);

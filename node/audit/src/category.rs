@@ -58,6 +58,8 @@ impl AuditAction {
             | Self::TokensNotCreated
             | Self::TokenRefused
             | Self::ConsentDeclined
+            | Self::SessionsPending
+            | Self::SessionsLost
             | Self::LogoutFailed => EventCategory::Failure,
             Self::ServiceTicketCreated
             | Self::ServiceTicketValidated

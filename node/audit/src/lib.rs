@@ -204,6 +204,15 @@ actions! {
     /// Some services were not notified, despite retries, or the session had [too many to remember](http.md#single-logout).
     LogoutFailed = "LOGOUT_FAILED",
 
+    // Session journal
+    /// Sessions are [set aside](../operating/journal.md#after-an-outage) and cannot be restored yet, or the reason has changed. `what` has
+    /// the reason and the remedy.
+    SessionsPending = "SESSIONS_PENDING",
+    /// This node has restored sessions that were set aside. `what` has the count.
+    SessionsRestored = "SESSIONS_RESTORED",
+    /// Sessions in this node's journal cannot be restored. `what` says why.
+    SessionsLost = "SESSIONS_LOST",
+
     // Operators
     /// An operator added, activated or retired an OIDC signing key.
     OidcKeyChanged = "OIDC_KEY_CHANGED",
@@ -217,8 +226,10 @@ actions! {
     /// An operator made this node serve without all of the cluster's stored settings, definitions, keys and second factors. `what`
     /// says why it lacked them.
     DocumentLossAccepted = "DOCUMENT_LOSS_ACCEPTED",
-    /// An operator made the starting nodes discard their session journals.
+    /// An operator discarded the session journals of the starting nodes, or the sessions that were set aside.
     JournalsDiscarded = "JOURNALS_DISCARDED",
+    /// An operator approved the restore of sessions that were set aside. `what` says which logouts this may have undone.
+    JournalRestoreApproved = "JOURNAL_RESTORE_APPROVED",
     /// An operator replaced the voter list after the loss of its majority. `what` has the new voters.
     VotersRecovered = "VOTERS_RECOVERED",
     /// An operator rotated the data key.

@@ -3,6 +3,7 @@
 
 use axum::response::Response;
 use castor_proto::ticket::{TicketId, TicketKind};
+use http::StatusCode;
 
 use crate::outcome::ProxyOutcome;
 use crate::response::respond_proxy;
@@ -12,8 +13,10 @@ use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::TicketError;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate::{self, Denial, HookStop, ProxyGrant, TicketDestination};
-use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
+use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket, set_retry_after};
 use castor_web::form::Form;
+
+const RETRY_AFTER_SECS: u64 = 5;
 
 /// Handles `GET /proxy`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
@@ -24,7 +27,12 @@ pub(crate) async fn get(request: HttpRequest) -> Response {
         Ok(form) => issue_proxy_ticket(&context, &form).await,
         Err(error) => audit_malformed(&context, ProxyOutcome::bad_request(error)),
     };
-    respond_proxy(&outcome, format, context.client.https)
+
+    let mut response = respond_proxy(&outcome, format, context.client.https);
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        set_retry_after(&mut response, RETRY_AFTER_SECS);
+    }
+    response
 }
 
 async fn issue_proxy_ticket(context: &RequestContext<'_>, form: &Form) -> ProxyOutcome {
@@ -93,7 +101,7 @@ async fn exchange(
 fn to_outcome(denial: &Denial) -> ProxyOutcome {
     match denial {
         Denial::Cluster(TicketError::SessionEnded) => ProxyOutcome::not_recognized(),
-        Denial::Cluster(_) | Denial::Hook(HookStop::Failed(_)) => {
+        Denial::Cluster(_) | Denial::RestorePending | Denial::Hook(HookStop::Failed(_)) => {
             ProxyOutcome::undecided().with_detail(denial.to_string())
         }
         Denial::NotPermitted(_) => ProxyOutcome::may_not_proxy(),

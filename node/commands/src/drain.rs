@@ -32,8 +32,8 @@ pub(super) struct ResumeArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  castor shutdown\n\n\
     Each node finishes its open requests and exits. To start the cluster again, run \
-    `systemctl start castor` on all hosts within `tickets.snapshot_wait`. With `journal`, \
-    the restore needs every node; with `on-stop`, a majority.\n\nExit codes: 0 all \
+    `systemctl start castor` on all hosts. The restore needs a majority of them. With \
+    `on-stop`, they must start within `tickets.snapshot_wait`.\n\nExit codes: 0 all \
     nodes are stopping, 1 a node is unreachable and no node stops, 2 usage error.")]
 pub(super) struct ShutdownArgs {
     #[command(flatten)]
@@ -56,9 +56,11 @@ pub(super) fn shutdown(args: &ShutdownArgs) -> CommandResult {
         None | Some(CrashSafety::Off | CrashSafety::Starting) => {}
         // A stopping node finishes its journal.
         Some(CrashSafety::Safe | CrashSafety::CatchingUp) => print_stderr(
-            "to restore the sessions, start all of these nodes together once they have exited",
+            "to restore the sessions, start at least a majority of these nodes once they have exited",
         ),
-        Some(_) => print_stderr("sessions may be lost: not every node has a current journal"),
+        Some(_) => print_stderr(
+            "not every node has a current journal: check `castor status` after the next start",
+        ),
     }
     Ok(())
 }

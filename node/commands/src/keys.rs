@@ -24,7 +24,7 @@ enum KeysCommand {
     /// Rotates to a new key on all nodes, and removes old keys that no session needs.
     #[command(after_help = "Example:\n  castor keys rotate\n\n\
         No user is logged out. The command combines `install` and `use`, and can be run again if \
-        it was interrupted. While a member is down, it changes nothing. Exit codes: 0 all nodes use the new \
+        it was interrupted. While a known member is down, it changes nothing. Exit codes: 0 all nodes use the new \
         key, 1 the rotation is incomplete (the reason is printed), 2 usage error.")]
     Rotate(CommonArgs),
     /// Encrypts new and changed signing keys, MFA factors and consents with a new data key.

@@ -26,7 +26,7 @@ use castor_config::value::SettingValue as _;
 /// backup restore instead.
 ///
 /// It also ends the wait of a restore for a journal or for the correct time, on all starting nodes.
-/// Sessions may then be lost: they are restored only if no missing journal can have a later logout.
+/// They keep their journals, and restore the sessions later; see castor journal restore.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor status\n  castor start-alone\n  castor start-alone --accept-data-loss\n\n\
@@ -70,7 +70,10 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
              run `castor journal discard`",
         );
     } else if starting.is_some() {
-        print_stderr("the restore no longer waits, so sessions may be lost");
+        print_stderr(
+            "the restore no longer waits. Sessions that are not restored now stay in the journals, \
+             and `castor status` says what they need",
+        );
         if let Some(restore) = client.status()?.restore() {
             print_stderr(&restore.detail);
         }

@@ -10,7 +10,7 @@ pub(super) fn render_markdown() -> String {
          | 0 | done |\n\
          | 1 | failed |\n\
          | 2 | wrong usage or configuration |\n\
-         | 3 | not all members of the cluster are ready (`castor status`), or it needs more (`castor capacity`) |\n",
+         | 3 | not all members of the cluster are ready (`castor status`), sessions are pending or lost (also `castor journal restore`), or the cluster needs more (`castor capacity`) |\n",
     );
     let mut root = super::Cli::command().term_width(100);
     root.build();

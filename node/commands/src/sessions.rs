@@ -18,6 +18,9 @@ use castor_config::ConfigDuration;
 use castor_config::value::SettingValue as _;
 use castor_util::formatting::pluralize;
 
+const KEPT_JOURNAL_WARNING: &str = "the sessions that expired in the last outage were not searched, and return if the clocks turn \
+    out to be ahead. Run this again if you set the clocks back";
+
 /// Lists, shows and ends SSO sessions.
 #[derive(Debug, Args)]
 #[command(after_help = "Sessions are identified by a handle. Ticket ids are never shown.")]
@@ -290,9 +293,30 @@ fn end_sessions(
     if let Some(warning) = describe_unreached(&unreachable.join(", "), last.revocation_confirmed) {
         print_stderr(&sanitize(&warning));
     }
+    if last.may_be_in_journal {
+        print_stderr(KEPT_JOURNAL_WARNING);
+    }
 
+    let pending = status.journal.and_then(|journal| journal.pending);
+    let covers_pending =
+        last.revocation_confirmed.is_some() && pending.is_some_and(|pending| pending.tickets > 0);
+    if covers_pending {
+        print_stderr("this also applies to the sessions that are set aside, which are not counted");
+    }
+
+    if ended > 0 || covers_pending {
+        return Ok(());
+    }
+    report_no_match(handle, filter, &last, json)
+}
+
+fn report_no_match(
+    handle: Option<&Selector>,
+    filter: &SessionFilterArgs<Selector>,
+    last: &SessionsEnded,
+    json: bool,
+) -> CommandResult {
     match (handle, &filter.user) {
-        _ if ended > 0 => Ok(()),
         (Some(_), _) => Err(anyhow!("no session has this handle").into()),
         // Scripts can read the count from the JSON.
         (None, Some(_)) if json => Ok(()),

@@ -18,8 +18,8 @@ const SUMMARY_THRESHOLD: usize = 8;
 /// third of a second.
 const LAG_THRESHOLD_SECS: f64 = 1.0;
 
-/// Shows the status of this node and its cluster. Exits with 3 if a member is not ready or a seed
-/// is unreachable.
+/// Shows the status of this node and its cluster. Exits with 3 if a member is not ready, a seed is
+/// unreachable, or sessions are pending or lost after an outage.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor status\n  castor status --json --socket /run/castor/admin.sock\n\n\
@@ -27,7 +27,8 @@ const LAG_THRESHOLD_SECS: f64 = 1.0;
     acknowledged. BACKLOG is the number of unacknowledged changes. CLOCK s is the clock skew \
     between the peer and this node. INCARNATION is a number that changes each time the node \
     starts.\n\nIn the table of links, each row shows which peers one node can reach: yes, NO, or \
-    ? if there is no report from that node."
+    ? if there is no report from that node.\n\nPending sessions do not prevent a rolling restart. \
+    The JSON field `healthy` ignores them."
 )]
 pub(super) struct StatusArgs {
     #[command(flatten)]
@@ -49,7 +50,7 @@ pub(super) fn run(args: &StatusArgs) -> CommandResult {
     } else {
         print(&render_text(&status))?;
     }
-    if status.healthy {
+    if status.healthy && status.journal_problems().is_empty() {
         Ok(())
     } else {
         Err(CommandError::Unhealthy)
@@ -75,6 +76,26 @@ fn format_start(status: &NodeStatus) -> String {
         out.extend(bootstrap.map(format_bootstrap));
     }
     out
+}
+
+/// Shows what has become of the sessions that were not restored at the start.
+fn format_late_restore(status: &NodeStatus) -> String {
+    let Some(journal) = &status.journal else {
+        return String::new();
+    };
+
+    let restored = journal.restored_tickets;
+    let restored =
+        restored.map(|count| format!("sessions and grants restored since the start: {count}\n"));
+    let doubt = journal.is_downtime_in_doubt.then(|| {
+        "long outage: by the hosts' clocks, the cluster was down for more than an hour. If that is \
+         wrong, set the clocks within a day, and the sessions that seem expired return\n"
+            .to_owned()
+    });
+
+    let problems = journal.problems.iter();
+    let problems = problems.map(|problem| sanitize(&problem.to_string()) + "\n");
+    restored.into_iter().chain(doubt).chain(problems).collect()
 }
 
 fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
@@ -268,6 +289,7 @@ fn render_text(status: &NodeStatus) -> String {
         out.push_str(&format!("joins the MFA quorum in {seconds} s\n"));
     }
     out.push_str(&format_start(status));
+    out.push_str(&format_late_restore(status));
     out.extend(status.crash_safety().map(|safety| format!("{safety}\n")));
     if status.clock_ok == Some(false) {
         let offset = cell(status.clock_offset_seconds);

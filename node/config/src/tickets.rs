@@ -22,7 +22,8 @@ section! {
         /// `castor shutdown`.
         snapshot: SnapshotMode = "off", Restart;
         /// How long a node that starts with a journal or a snapshot waits for its peers. It then
-        /// serves without them.
+        /// serves without them, and sets its journal aside until they return. Unless this is set, a
+        /// majority of nodes with journals waits only 8 seconds.
         snapshot_wait: ConfigDuration = "1m" in "1s"..="1h", Restart;
     }
     sections {

@@ -5,15 +5,21 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod archive;
 mod database;
 mod error;
 mod folder;
 mod journal;
+mod manifest;
+mod records;
 mod seal;
+mod side_file;
+mod stamp;
 #[cfg(test)]
 mod tests;
+mod thread;
 mod worker;
 
 pub use error::JournalError;
 pub use folder::JournalFolder;
-pub use worker::spawn;
+pub use thread::spawn;

@@ -1,198 +1,448 @@
-//! The thread that performs the engine's requests.
+//! Performs the engine's requests, and decides what each error costs.
+//!
+//! Only proven damage makes a journal unusable. After any other error its files stay, and the next
+//! request opens them again.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use castor_proto::journal::JournalHeader;
-use castor_replication::driver::{JournalJob, ReplicationHandle};
+use castor_proto::ids::NodeName;
+use castor_proto::seal::KeyRing;
+use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 use castor_replication::engine::{
-    FoundJournal, JournalRequest, JournalResponse, WriteOutcome, WriteScope,
+    FoundJournal, JournalRequest, JournalResponse, JournalSection, TicketStore, WriteOutcome,
+    WriteScope,
 };
-use castor_util::blocking;
 use castor_util::clock::Rng;
 use castor_util::panics::PanicRelay;
-use tokio::sync::mpsc;
 
-use crate::journal::{Journal, WriteSource};
-use crate::{JournalError, JournalFolder};
+use crate::folder::{find_file, has_other_journal};
+use crate::journal::{Commit, Cursor, Interruption, Journal, WriteSource};
+use crate::records::{Owner, Sealer};
+use crate::seal::KnownKeys;
+use crate::stamp::{JournalId, Stamp};
+use crate::{JournalError, JournalFolder, side_file};
 
-/// Starts the thread that stores the journal in the folder `path`. It ends with replication.
-///
-/// Returns the panics of the thread. Each fails its request as a disk error does.
-///
-/// # Errors
-/// Fails if the thread cannot be started, or is already running.
-pub fn spawn(path: PathBuf, handle: ReplicationHandle, rng: Rng) -> std::io::Result<PanicRelay> {
-    let mut jobs = handle
-        .take_journal_jobs()
-        .ok_or(std::io::ErrorKind::AlreadyExists)?;
-    let panics = PanicRelay::default();
-    let mut worker = Worker {
-        path,
-        handle,
-        rng,
-        panics: panics.clone(),
-        journal: None,
-        folder: None,
-        has_failed: false,
-    };
-    if blocking::is_simulated() {
-        tokio::spawn(run_simulated(worker, jobs));
-        return Ok(panics);
-    }
-
-    let run = move || {
-        while let Some(JournalJob { request, responses }) = jobs.blocking_recv() {
-            worker.run(request, |response| {
-                match responses.blocking_send(response) {
-                    Ok(()) => ControlFlow::Continue(()),
-                    Err(_) => ControlFlow::Break(()),
-                }
-            });
-        }
-    };
-    std::thread::Builder::new()
-        .name("journal".into())
-        .spawn(run)?;
-    Ok(panics)
+/// The state of the node when a request begins.
+pub(crate) struct NodeState<'a> {
+    pub(crate) store: &'a TicketStore,
+    pub(crate) ring: Arc<KeyRing>,
+    pub(crate) now: TicketTime,
+    /// Whether a journal may have sessions that the store lacks.
+    pub(crate) is_restore_pending: bool,
 }
 
-/// Performs the requests without a thread. It cannot block until the engine has taken a response,
-/// so it collects the responses to each request first.
-async fn run_simulated(mut worker: Worker, mut jobs: mpsc::Receiver<JournalJob>) {
-    while let Some(JournalJob { request, responses }) = jobs.recv().await {
-        let performed = blocking::spawn(move || {
-            let mut collected = Vec::new();
-            worker.run(request, |response| {
-                collected.push(response);
-                ControlFlow::Continue(())
-            });
-            (worker, collected)
-        });
-        let Ok((returned, collected)) = performed.await else {
-            return;
-        };
-
-        worker = returned;
-        for response in collected {
-            // The engine may have been replaced.
-            let _ = responses.send(response).await;
-        }
-    }
-}
-
-struct Worker {
+pub(crate) struct Worker {
     path: PathBuf,
-    handle: ReplicationHandle,
+    node: NodeName,
     rng: Rng,
     panics: PanicRelay,
-    journal: Option<Journal>,
-    folder: Option<Arc<JournalFolder>>,
-    has_failed: bool,
+    keys: KnownKeys,
+    state: JournalState,
+    /// Of the journal that this process has opened or created. It writes to no other.
+    stamp: Option<Stamp>,
+    paused_read: Option<Cursor>,
+    /// The entries of the side file that the engine has got. The next write adds them to the journal.
+    side_keys: Vec<TicketKey>,
+    /// Whether a write has found that journal corrupt.
+    is_corrupt: bool,
+    has_write_failed: bool,
+    /// The last error of opening or reading. The engine retries, and each error is logged once.
+    logged_error: Option<String>,
+    /// Last, so that the lock outlives the files.
+    folder: Option<JournalFolder>,
+}
+
+#[derive(Default)]
+enum JournalState {
+    /// No journal has been opened or created.
+    #[default]
+    Absent,
+    Open(Box<Journal>),
+    /// A write has failed.
+    Interrupted(Interruption),
 }
 
 impl Worker {
-    fn run(
+    pub(crate) fn new(
+        path: PathBuf,
+        folder: Option<JournalFolder>,
+        node: NodeName,
+        rng: Rng,
+        panics: PanicRelay,
+    ) -> Self {
+        Self {
+            path,
+            node,
+            rng,
+            panics,
+            keys: KnownKeys::default(),
+            state: JournalState::Absent,
+            stamp: None,
+            paused_read: None,
+            side_keys: Vec::new(),
+            is_corrupt: false,
+            has_write_failed: false,
+            logged_error: None,
+            folder,
+        }
+    }
+
+    pub(crate) fn run(
         &mut self,
         request: JournalRequest,
+        node: &NodeState<'_>,
         mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
     ) {
+        let is_write = matches!(request, JournalRequest::Write(..));
         let panics = self.panics.clone();
-        let result = panics.catch(|| self.perform(request, &mut send));
-        let result = result.unwrap_or(Err(JournalError::Panicked));
+        let result = panics.catch(|| self.perform(request, node, &mut send));
 
+        let response = match result.unwrap_or(Err(JournalError::Panicked)) {
+            Ok(response) => response,
+            Err(error) if is_write => self.fail_write(&error),
+            Err(error) => self.fail_read(&error),
+        };
         // The engine may have been replaced. Its successor opens the journal again.
-        let _ = send(result.unwrap_or_else(|error| self.invalidate(&error)));
+        let _ = send(response);
+    }
+
+    pub(crate) fn close(self) {
+        if let JournalState::Open(journal) = self.state {
+            // After an error, the commits are still in the log.
+            let _ = journal.close();
+        }
     }
 
     fn perform(
         &mut self,
         request: JournalRequest,
+        node: &NodeState<'_>,
         mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
     ) -> Result<JournalResponse, JournalError> {
-        match (request, &self.journal) {
-            (JournalRequest::Open, _) => self.open().map(JournalResponse::Opened),
-            (JournalRequest::Write(header, scope), _) => {
-                self.write(header, scope).map(JournalResponse::Written)
-            }
-            (JournalRequest::Load(_), None) => Err(JournalError::Removed),
-            (JournalRequest::Load(section), Some(journal)) => journal
-                .read(section, |entries, percent| {
-                    send(JournalResponse::Entries { entries, percent })
-                })
-                .map(|()| JournalResponse::Loaded),
+        self.keys.add(&node.ring);
+        if let JournalRequest::Load(JournalSection::Revocations)
+        | JournalRequest::LoadArchived(_, JournalSection::Revocations) = request
+        {
+            self.load_side_file(&mut send)?;
         }
-    }
 
-    fn lock_folder(&mut self) -> Result<Arc<JournalFolder>, JournalError> {
-        if let Some(folder) = &self.folder {
-            return Ok(Arc::clone(folder));
+        match request {
+            JournalRequest::Open => {
+                let found = self.open();
+                if found.is_err() && node.is_restore_pending {
+                    // The folder may be what cannot be written. Such revocations count as partial.
+                    let _ = self.update_side_file(node);
+                }
+                Ok(self.report_opened(found))
+            }
+            JournalRequest::Delete => {
+                let found = self.delete().and_then(|()| self.open());
+                Ok(self.report_opened(found))
+            }
+            JournalRequest::Load(section) => self.load(Cursor::new(None, section), send),
+            JournalRequest::LoadArchived(writer, section) => {
+                self.paused_read = None;
+                self.load(Cursor::new(Some(writer), section), send)
+            }
+            JournalRequest::ContinueLoad => {
+                let cursor = self.paused_read.take().ok_or(JournalError::Removed)?;
+                self.load(cursor, send)
+            }
+            JournalRequest::Write(header, archive, scope) => {
+                let commit = Commit {
+                    header,
+                    archive,
+                    scope,
+                };
+                self.write(commit, node).map(JournalResponse::Written)
+            }
         }
-        let folder = Arc::new(JournalFolder::lock(&self.path)?);
-        Ok(Arc::clone(self.folder.insert(folder)))
     }
 
     fn open(&mut self) -> Result<FoundJournal, JournalError> {
-        self.journal = None;
+        self.state = JournalState::Absent;
+        self.stamp = None;
+        self.is_corrupt = false;
+        if find_file(&self.path)?.is_none() {
+            return Ok(FoundJournal::Nothing);
+        }
+
         let folder = self.lock_folder()?;
         if folder.has_discard_order() {
+            // An earlier process has begun a new journal, but has not carried out the order. If this
+            // fails, so do the writes.
+            let _ = folder.delete_journal();
             return Ok(FoundJournal::DiscardOrder);
         }
-        match Journal::open(&folder, self.handle.node(), self.handle.keyring()) {
-            Ok(Some((journal, header))) => {
-                self.journal = Some(journal);
-                return Ok(FoundJournal::Header(header));
+        let Some(stamp) = folder.open_stamp()? else {
+            if find_file(&folder.database_path())?.is_some() {
+                Journal::check_unstamped(&folder)?;
+                delete_unusable(&folder, &JournalError::Outdated)?;
             }
-            Ok(None) => {}
-            Err(error) => {
-                // Log reference: files/journal-unusable | The field `error` has the reason | None. The node writes a new journal
-                tracing::warn!(%error, "the journal on this node's disk is not usable");
-                folder.delete_journal()?;
+            return Ok(FoundJournal::Nothing);
+        };
+
+        let (journal, stored) = match Journal::open(&folder, &stamp, &self.node, &self.keys) {
+            Err(error) if error.is_damage() => {
+                delete_unusable(&folder, &error)?;
+                return Ok(FoundJournal::Damaged);
             }
+            opened => opened?,
+        };
+        if !stored.is_complete {
+            // Log reference: files/journal-incomplete | A write failed before the node stopped, or a file of the journal is
+            // damaged | Its logouts still hold. If `castor status` reports pending sessions, follow its advice
+            tracing::warn!("the journal on this node's disk lacks some of its last writes");
         }
-        Ok(FoundJournal::Nothing)
+        self.state = JournalState::Open(Box::new(journal));
+        self.stamp = Some(stamp);
+        Ok(FoundJournal::Journal(Box::new(stored)))
+    }
+
+    fn report_opened(&mut self, found: Result<FoundJournal, JournalError>) -> JournalResponse {
+        let error = match found {
+            Ok(found) => {
+                self.logged_error = None;
+                return JournalResponse::Opened(found);
+            }
+            Err(error) => error,
+        };
+
+        let remedy = error.remedy();
+        if self.is_new_error(&error) {
+            // Log reference: files/journal-unreadable | The field `error` has the reason | Follow the field `remedy`. The journal
+            // is untouched, and the node tries again every 2 s
+            tracing::error!(%error, remedy, "cannot open the journal on this node's disk");
+        }
+        JournalResponse::Opened(FoundJournal::Unreadable(format!("{error}. {remedy}")))
+    }
+
+    fn update_side_file(&mut self, node: &NodeState<'_>) -> Result<(), JournalError> {
+        let path = self.lock_folder()?.side_file_path();
+        let sealer = Sealer {
+            ring: &node.ring,
+            rng: &self.rng,
+        };
+        side_file::update(&path, node.store, node.now, &self.keys, sealer)
+    }
+
+    fn load_side_file(
+        &mut self,
+        mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
+    ) -> Result<(), JournalError> {
+        let Some(folder) = &self.folder else {
+            return Ok(());
+        };
+        let entries = side_file::read(&folder.side_file_path(), &self.keys)?;
+
+        if !entries.is_empty() {
+            self.side_keys = entries.iter().map(|entry| entry.key).collect();
+            let _ = send(JournalResponse::Entries {
+                entries,
+                percent: 0,
+            });
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self) -> Result<(), JournalError> {
+        self.state = JournalState::Absent;
+        Ok(self.lock_folder()?.delete_journal()?)
+    }
+
+    fn load(
+        &mut self,
+        cursor: Cursor,
+        send: impl FnMut(JournalResponse) -> ControlFlow<()>,
+    ) -> Result<JournalResponse, JournalError> {
+        self.reopen()?;
+        let JournalState::Open(journal) = &self.state else {
+            return Err(JournalError::Damaged);
+        };
+
+        let Some(cursor) = journal.read(cursor, &self.keys, send)? else {
+            return Ok(JournalResponse::Loaded);
+        };
+        self.paused_read = Some(cursor);
+        Ok(JournalResponse::Paused)
+    }
+
+    fn fail_read(&mut self, error: &JournalError) -> JournalResponse {
+        if self.is_new_error(error) {
+            // Log reference: files/journal-unread | The field `error` has the reason | None if the journal is damaged. Otherwise
+            // repair the disk; the node tries again
+            tracing::error!(%error, "cannot read a part of the journal");
+        }
+
+        if error.is_damage() {
+            return JournalResponse::Damaged;
+        }
+        JournalResponse::Failed {
+            is_invalidated: false,
+        }
     }
 
     fn write(
         &mut self,
-        header: JournalHeader,
-        scope: WriteScope,
+        mut commit: Commit,
+        node: &NodeState<'_>,
     ) -> Result<WriteOutcome, JournalError> {
-        let (folder, ring) = (self.lock_folder()?, self.handle.keyring());
-        let journal = match self.journal.take() {
-            Some(journal) => journal,
-            None => Journal::create(&folder, self.handle.node(), Arc::clone(&ring), &self.rng)?,
+        self.reopen()?;
+        // Until the node serves, the engine may still read revocations from a corrupt file.
+        let must_replace = self.is_corrupt && !matches!(commit.scope, WriteScope::HeaderOnly);
+        if must_replace || !matches!(self.state, JournalState::Open(_)) {
+            self.create(&node.ring)?;
+        }
+        let (JournalState::Open(journal), Some(folder), Some(stamp)) =
+            (&mut self.state, &self.folder, &mut self.stamp)
+        else {
+            return Err(JournalError::Removed);
         };
-        if matches!(scope, WriteScope::Rewrite(_)) {
+
+        let mut has_side_entries = false;
+        if let WriteScope::Changes(keys) | WriteScope::Rewrite(keys) = &mut commit.scope
+            && !self.side_keys.is_empty()
+        {
+            keys.extend(&self.side_keys);
+            keys.sort_unstable();
+            keys.dedup();
+            has_side_entries = true;
+        }
+
+        let is_rewrite = matches!(commit.scope, WriteScope::Rewrite(_));
+        let source = WriteSource {
+            store: node.store,
+            now: node.now,
+            keys: &self.keys,
+            sealer: Sealer {
+                ring: &node.ring,
+                rng: &self.rng,
+            },
+        };
+        let outcome = journal.write(folder, stamp, commit, &source)?;
+        if is_rewrite {
             folder.clear_discard_order()?;
         }
-        let source = WriteSource {
-            store: self.handle.store(),
-            ring: &ring,
-            rng: &self.rng,
-            now: self.handle.now(),
-        };
-        let outcome = self
-            .journal
-            .insert(journal)
-            .write(&folder, header, scope, &source)?;
-        if outcome.is_complete && std::mem::take(&mut self.has_failed) {
+        if has_side_entries {
+            self.side_keys.clear();
+            // If the file stays, its revocations are only merged once more.
+            let _ = folder.remove_side_file();
+        }
+
+        if journal.uses_only(node.ring.current().id()) {
+            self.keys = KnownKeys::default();
+            self.keys.add(&node.ring);
+        }
+        if outcome.is_complete && std::mem::take(&mut self.has_write_failed) {
             tracing::info!("the journal is being written again");
         }
         Ok(outcome)
     }
 
-    /// Deletes the journal, because it will miss the next revocations.
-    fn invalidate(&mut self, error: &JournalError) -> JournalResponse {
-        let folder = self.folder.take();
-        let is_deleted = folder.is_some_and(|folder| folder.delete_journal().is_ok());
-        self.journal = None;
-        if !std::mem::replace(&mut self.has_failed, true) {
-            // Log reference: files/journal-failed | The disk of `node.state_folder` is full, read-only or failing | Free some space,
-            // or repair the disk. The node tries again at least once a minute
-            tracing::error!(%error, is_deleted, "the journal has failed; sessions would not survive a crash of all nodes");
+    fn fail_write(&mut self, error: &JournalError) -> JournalResponse {
+        self.is_corrupt |= error.is_damage();
+        self.interrupt();
+        let is_invalidated = self.invalidate();
+
+        let is_first = !std::mem::replace(&mut self.has_write_failed, true);
+        let needs_restart = matches!(error, JournalError::Unopened) && self.is_new_error(error);
+        if is_first || needs_restart {
+            // Log reference: files/journal-failed | The disk of `node.state_folder` is full, read-only or failing, or it was mounted
+            // after the start | Free some space, or repair the disk. The node tries again at least once a minute. After a late mount,
+            // restart the node
+            tracing::error!(%error, is_invalidated, "the journal has failed; sessions would not survive a crash of all nodes");
         }
-        JournalResponse::Failed { is_deleted }
+        JournalResponse::Failed { is_invalidated }
     }
+
+    fn interrupt(&mut self) {
+        self.state = match std::mem::take(&mut self.state) {
+            JournalState::Open(journal) => JournalState::Interrupted(journal.interrupt()),
+            state => state,
+        };
+    }
+
+    /// Marks the current entries as incomplete, because they will miss the next revocations. Returns
+    /// whether the state folder is then known to have no complete journal.
+    fn invalidate(&mut self) -> bool {
+        if matches!(self.state, JournalState::Interrupted(failed) if failed.has_inherited_entries())
+        {
+            return false;
+        }
+
+        let stamp = self.stamp.as_mut();
+        stamp.is_none_or(|stamp| stamp.invalidate().is_ok())
+            && has_other_journal(&self.path, self.stamp.as_ref()).is_ok_and(|has_other| !has_other)
+    }
+
+    /// Opens the journal again if a write has failed. It stays closed if it is corrupt or gone.
+    fn reopen(&mut self) -> Result<(), JournalError> {
+        let JournalState::Interrupted(interruption) = self.state else {
+            return Ok(());
+        };
+        let folder = self.lock_own_folder()?;
+        let Some(stamp) = folder.open_stamp()? else {
+            return Ok(());
+        };
+
+        let (mut journal, _) = match Journal::open(&folder, &stamp, &self.node, &self.keys) {
+            Err(error) if error.is_damage() => return Ok(()),
+            opened => opened?,
+        };
+        journal.resume(interruption)?;
+        self.state = JournalState::Open(Box::new(journal));
+        Ok(())
+    }
+
+    /// Creates a journal where there is none, or in place of this process's lost one.
+    fn create(&mut self, ring: &KeyRing) -> Result<(), JournalError> {
+        self.interrupt();
+        let folder = self.lock_own_folder()?;
+        if folder.open_stamp()?.is_none() {
+            Journal::check_unstamped(&folder)?;
+        }
+
+        self.stamp = Some(folder.create_files()?);
+        self.is_corrupt = false;
+
+        let owner = Owner {
+            node: self.node.clone(),
+            journal: JournalId(self.rng.bytes()),
+        };
+        let has_gap = matches!(self.state, JournalState::Interrupted(_));
+        let journal = Journal::create(&folder, owner, ring.current().id(), has_gap)?;
+        self.state = JournalState::Open(Box::new(journal));
+        Ok(())
+    }
+
+    /// Fails if the folder has a journal that this process has not opened.
+    fn lock_own_folder(&mut self) -> Result<JournalFolder, JournalError> {
+        if has_other_journal(&self.path, self.stamp.as_ref())? {
+            return Err(JournalError::Unopened);
+        }
+        self.lock_folder()
+    }
+
+    fn lock_folder(&mut self) -> Result<JournalFolder, JournalError> {
+        if let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_in_place()) {
+            return Ok(folder.clone());
+        }
+        Ok(self.folder.insert(JournalFolder::lock(&self.path)?).clone())
+    }
+
+    fn is_new_error(&mut self, error: &JournalError) -> bool {
+        let previous = self.logged_error.replace(error.to_string());
+        previous != self.logged_error
+    }
+}
+
+fn delete_unusable(folder: &JournalFolder, error: &JournalError) -> Result<(), JournalError> {
+    folder.delete_journal()?;
+
+    // Log reference: files/journal-unusable | The field `error` has the reason | None. The node writes a new journal
+    tracing::warn!(%error, "the journal on this node's disk is not usable");
+    Ok(())
 }

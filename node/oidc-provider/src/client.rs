@@ -23,6 +23,8 @@ use castor_web::form::{self, Form};
 use castor_web::headers;
 use castor_web::paths::OIDC_TOKEN;
 
+const RETRY_AFTER_SECS: u64 = 5;
+
 /// How far a client's clock may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
@@ -98,8 +100,11 @@ pub(crate) fn json_response(
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, any_origin);
     headers.insert(
         header::ACCESS_CONTROL_EXPOSE_HEADERS,
-        HeaderValue::from_static("WWW-Authenticate"),
+        HeaderValue::from_static("WWW-Authenticate, Retry-After"),
     );
+    if status == StatusCode::SERVICE_UNAVAILABLE {
+        headers.insert(header::RETRY_AFTER, RETRY_AFTER_SECS.into());
+    }
     response
 }
 

@@ -111,16 +111,18 @@ async fn revoke_token(
     };
     let token = &*oidc.unwrap_jwt(token);
     let access = unseal::<AccessToken>(context, token);
-    let access = access.map(|token| (token.client, token.grant));
+    let access = access.map(|token| (token.client, token.grant, token.scopes));
     let refresh = || unseal::<RefreshToken>(context, token);
     let client_token = || unseal::<ClientToken>(context, token);
-    let owner_and_grant = access
-        .or_else(|| refresh().map(|token| (token.client, token.grant)))
-        .or_else(|| client_token().map(|token| (token.client, token.grant)));
-    let client_token = owner_and_grant.filter(|(owner, _)| *owner == client.id());
-    let Some(grant) = client_token.and_then(|(_, grant)| grant.decode()) else {
+    let content = access
+        .or_else(|| refresh().map(|token| (token.client, token.grant, token.scopes)))
+        .or_else(|| client_token().map(|token| (token.client, token.grant, token.scopes)));
+
+    let own = content.filter(|(owner, ..)| *owner == client.id());
+    let Some((grant, scopes)) = own.and_then(|(_, grant, scopes)| Some((grant.decode()?, scopes)))
+    else {
         return Ok(());
     };
-    let result = gate::revoke(context, &client, grant).await;
+    let result = gate::revoke(context, &client, grant, &scopes).await;
     result.map_err(|_| OAuthTokenError::TemporarilyUnavailable)
 }

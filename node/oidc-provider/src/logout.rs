@@ -50,8 +50,18 @@ const SEALED_REQUEST_PARAM: &str = "checked";
 struct EndSessionRequest {
     /// The client id and the subject from a verified `id_token_hint`.
     hint: Option<(String, String)>,
+    /// The `sid` of that hint.
+    #[serde(default)]
+    sid: Option<String>,
     /// The client's `post_logout_redirect_uri`, with `state` appended.
     next: Option<String>,
+}
+
+/// The claims of a verified `id_token_hint`.
+struct IdTokenHint {
+    client: String,
+    subject: String,
+    sid: Option<String>,
 }
 
 /// Why the browser is not redirected to the client after logout.
@@ -135,15 +145,24 @@ pub(crate) async fn end_session(
 /// Returns true if there may be a session, and no verified hint names its user. Any site can send a
 /// browser to this endpoint.
 async fn needs_confirmation(context: &RequestContext<'_>, request: &EndSessionRequest) -> bool {
-    let session = match context.read_session_cookie().id_for_logout() {
-        Some(id) => gate::find_session(context, id).await,
-        None => SessionLookup::Ended,
+    let cookie = context.read_session_cookie();
+    let Some(id) = cookie.id_for_logout() else {
+        return false;
     };
-    let session = match session {
+    let session = match gate::find_session(context, id).await {
         SessionLookup::Live(session) | SessionLookup::Idle(session) => session,
         SessionLookup::Ended => return false,
-        SessionLookup::NotFound | SessionLookup::Undecided => return true,
+        // The user of a missing session is unknown, but `sid` can be compared with the cookie.
+        SessionLookup::NotFound => {
+            let sid = request
+                .hint
+                .as_ref()
+                .map(|(client, _)| derive_sid(&id.key(), client));
+            return sid.is_none() || sid != request.sid;
+        }
+        SessionLookup::Undecided => return true,
     };
+
     // Compare `sub` rather than `sid`, which changes when the user authenticates again.
     !request.hint.as_ref().is_some_and(|(client, subject)| {
         let released = find_active_client(context, client).and_then(|client| {
@@ -170,13 +189,20 @@ impl OidcServer {
             hint.ok_or(EndSessionError::InvalidHint)
         });
         let hint = hint.transpose()?;
+        let sid = hint.as_ref().and_then(|hint| hint.sid.clone());
+        let hint = hint.map(|hint| (hint.client, hint.subject));
+
         let hinted_id = hint.as_ref().map(|(client, _)| client.as_str());
         let client_id = param("client_id")?;
         if hinted_id.zip(client_id).is_some_and(|(a, b)| a != b) {
             return Err(EndSessionError::ClientMismatch);
         }
         let Some(uri) = param("post_logout_redirect_uri")? else {
-            return Ok(EndSessionRequest { hint, next: None });
+            return Ok(EndSessionRequest {
+                hint,
+                sid,
+                next: None,
+            });
         };
         let id = hinted_id.or(client_id);
         let id = id.ok_or(EndSessionError::MissingClient)?;
@@ -190,14 +216,18 @@ impl OidcServer {
         }
         let state = param("state")?.map(|state| ("state", state.to_owned()));
         let next = Some(add_query(uri, state.as_slice()));
-        Ok(EndSessionRequest { hint, next })
+        Ok(EndSessionRequest { hint, sid, next })
     }
 
-    /// Returns the client id and the subject of one of our ID tokens.
-    fn verify_id_token_hint(&self, hint: &str) -> Option<(String, String)> {
+    /// Returns `None` unless the hint is one of our ID tokens.
+    fn verify_id_token_hint(&self, hint: &str) -> Option<IdTokenHint> {
         let claims = verify(hint, JwtKind::IdToken, &public_jwks(&self.keys.load())).ok()?;
         let client = claims.audiences().ok()?.into_iter().next()?;
-        Some((client.to_owned(), claims.string("sub").ok()??.to_owned()))
+        Some(IdTokenHint {
+            client: client.to_owned(),
+            subject: claims.string("sub").ok()??.to_owned(),
+            sid: claims.string("sid").ok()?.map(str::to_owned),
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use castor_api::journal::JournalState;
+use castor_api::journal::{JournalInfo, JournalState};
 use castor_api::status::{MissingDocuments, NodeStatus, OverloadInfo};
 use castor_replication::driver::{Readiness, ReplicationHandle};
 use http::{HeaderValue, StatusCode, header};
@@ -102,7 +102,7 @@ impl Health {
         }
 
         if let Some(journal) = &status.journal {
-            self.record_journal_state(journal.state);
+            self.record_journal_state(journal);
         }
         let shed = self.shedding.total();
         NodeStatus {
@@ -117,9 +117,9 @@ impl Health {
 
     /// Makes the node degraded while the journal's disk is faulty. The status and the metrics call
     /// this when they are read, so no task has to poll the engine.
-    fn record_journal_state(&self, state: JournalState) {
-        if state != JournalState::Unknown {
-            let fault = state.describe_fault().map(str::to_owned);
+    fn record_journal_state(&self, journal: &JournalInfo) {
+        if journal.state != JournalState::Unknown {
+            let fault = journal.describe_fault().map(str::to_owned);
             self.degraded.set(session_journal::DEGRADED_KEY, fault);
         }
     }
@@ -269,7 +269,7 @@ pub async fn render_metrics(health: &Health, metrics: &Metrics) -> Response {
         // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");
     }
-    health.record_journal_state(session_journal::query_state(&health.replication).await);
+    health.record_journal_state(&session_journal::query(&health.replication).await);
     match metrics.encode() {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {

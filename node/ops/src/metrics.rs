@@ -90,7 +90,7 @@ impl Metrics {
         let degraded = IntGauge::new(
             "castor_degraded",
             "1 while the node runs without a directory, ignores all or part of an invalid file, \
-             cannot write its journal, or has a failing task. `castor status` names the cause.",
+             cannot open or write its journal, or has a failing task. `castor status` names the cause.",
         )?;
         registry.register(Box::new(degraded.clone()))?;
         let certificate_expiry = GaugeVec::new(

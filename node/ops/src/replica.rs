@@ -112,7 +112,10 @@ fn build_status(
             seconds_left: bootstrap.remaining.map(micros_to_seconds),
             blocked: bootstrap.blocked.map(|reason| reason.as_str().to_owned()),
         }),
-        journal: Some(crate::session_journal::describe(status.journal.as_ref())),
+        journal: Some(crate::session_journal::describe(
+            handle.node(),
+            status.journal.as_ref(),
+        )),
         members,
         ..NodeStatus::default()
     }

@@ -196,8 +196,8 @@ impl SamlIdp {
             SessionLookup::Live(_) | SessionLookup::Idle(_) | SessionLookup::Ended => {
                 LogoutOutcome::default()
             }
-            // An unreachable node may hold the session. The tombstone ends it there when the
-            // partition heals.
+            // An unreachable node or a journal may have the session. The tombstone ends it when it
+            // returns.
             SessionLookup::NotFound if logout.is_signed => {
                 match end_session(context, &cookie, LogoutInitiator::Browser, None).await {
                     Ok(outcome) => outcome,

@@ -13,11 +13,11 @@ use std::time::Duration;
 use castor_proto::message::Phase;
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
 use castor_replication::driver::ReplicationHandle;
-use castor_replication::engine::RestoreStatus;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::directories::{ProblemSlot, SourceProblems};
+use super::restored_sessions::{JournalStart, LateRestores};
 use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::sql::SqlAuthenticator;
@@ -106,6 +106,7 @@ impl AccountChecker {
     /// Looks for new password hashes. Each node checks all users, because its file may change before those of its peers.
     pub(super) async fn watch_file_passwords(self, file: Arc<FileAuthenticator>) {
         wait_until_started(&self.handle).await;
+        let mut restores = LateRestores::new(&self.handle);
 
         loop {
             if file.ends_sessions_on_password_change() {
@@ -119,19 +120,24 @@ impl AccountChecker {
                 }
             }
 
-            let _ = timeout(USERS_FILE_INTERVAL, file.wait_for_passwords()).await;
+            tokio::select! {
+                biased;
+                _ = timeout(USERS_FILE_INTERVAL, file.wait_for_passwords()) => {}
+                () = restores.wait_for_next() => {}
+            }
         }
     }
 
     pub(super) async fn watch_database(self, database: Arc<SqlAuthenticator>, run: TaskRun) {
         let problem = self.problems.new_slot();
         let interval = database.absent_after();
-        let mut pauses = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
+        let mut schedule = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
 
         loop {
             let source = AccountSource::Database(&database);
-            self.check_once(source, interval, &problem).await;
-            sleep(pauses.advance()).await;
+            self.check_once(source, schedule.scope, interval, &problem)
+                .await;
+            schedule.wait_for_next_check().await;
         }
     }
 
@@ -202,25 +208,30 @@ impl AccountChecker {
     ) {
         // The two scans also take time, so the pause is shorter than `absent_after`.
         let interval = directory.absent_after();
-        let mut pauses = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
+        let mut schedule = wait_for_first_check(&self.handle, interval / 5 * 4, run).await;
 
         // Accounts cannot be checked if the directory lets users read only their own entries.
         while directory.directory().can_search() {
             if directory.may_poll() {
                 let source = AccountSource::Directory(directory);
-                self.check_once(source, interval, problem).await;
+                self.check_once(source, schedule.scope, interval, problem)
+                    .await;
             }
-            sleep(pauses.advance()).await;
+            schedule.wait_for_next_check().await;
         }
     }
 
     async fn check_once(
         &self,
         source: AccountSource<'_>,
+        scope: CheckScope,
         interval: Duration,
         problem: &ProblemSlot,
     ) {
-        let users = local_share_of_users(&self.handle, source.name()).await;
+        let users = match scope {
+            CheckScope::LocalShare => local_share_of_users(&self.handle, source.name()).await,
+            CheckScope::AllUsers => list_users(&self.handle, source.name(), |_| true),
+        };
         let recheck_delay = (interval / 10).min(MAX_RECHECK_DELAY);
         let changes = find_changes(source, &users, recheck_delay, problem).await;
 
@@ -231,17 +242,38 @@ impl AccountChecker {
     }
 }
 
-/// The pauses between checks. They double until they reach the regular one.
-struct CheckPauses {
-    next: Duration,
-    regular: Duration,
+/// The logged-in users that a check looks up.
+#[derive(Clone, Copy)]
+enum CheckScope {
+    LocalShare,
+    /// The peers do not know that this node has restored sessions.
+    AllUsers,
 }
 
-impl CheckPauses {
-    fn advance(&mut self) -> Duration {
-        let pause = self.next.min(self.regular);
-        self.next = pause * 2;
-        pause
+/// When the checks of a source run. The pauses double until they reach the regular one.
+struct CheckSchedule {
+    next_pause: Duration,
+    regular_pause: Duration,
+    restores: LateRestores,
+    /// The scope of the check that is due.
+    scope: CheckScope,
+}
+
+impl CheckSchedule {
+    async fn wait_for_next_check(&mut self) {
+        let pause = self.next_pause.min(self.regular_pause);
+        self.next_pause = pause * 2;
+        self.wait(pause).await;
+    }
+
+    /// A late restore ends the pause.
+    async fn wait(&mut self, pause: Duration) {
+        self.scope = CheckScope::LocalShare;
+
+        if timeout(pause, self.restores.wait_for_next()).await.is_ok() {
+            self.scope = CheckScope::AllUsers;
+            self.next_pause = MAX_RECHECK_DELAY;
+        }
     }
 }
 
@@ -251,15 +283,24 @@ async fn wait_for_first_check(
     handle: &ReplicationHandle,
     regular: Duration,
     run: TaskRun,
-) -> CheckPauses {
+) -> CheckSchedule {
     wait_until_started(handle).await;
-    let (first, next) = if run == TaskRun::Restart || has_restored_journal(handle).await {
+    let is_overdue =
+        run == TaskRun::Restart || JournalStart::determine(handle).await == JournalStart::Restored;
+    let (first, next_pause) = if is_overdue {
         (RESTORE_SETTLE_TIME, MAX_RECHECK_DELAY)
     } else {
         (regular, regular)
     };
-    sleep(first.min(regular)).await;
-    CheckPauses { next, regular }
+
+    let mut schedule = CheckSchedule {
+        next_pause,
+        regular_pause: regular,
+        restores: LateRestores::new(handle),
+        scope: CheckScope::LocalShare,
+    };
+    schedule.wait(first.min(regular)).await;
+    schedule
 }
 
 /// Waits until the node has all sessions, and the stored definitions that their logout requests
@@ -274,15 +315,6 @@ pub(super) async fn wait_until_started(handle: &ReplicationHandle) {
         // A node that is drained while it starts never becomes ready.
         handle.ready_within(Duration::from_secs(1)).await;
     }
-}
-
-pub(super) async fn has_restored_journal(handle: &ReplicationHandle) -> bool {
-    let restore = handle
-        .status()
-        .await
-        .ok()
-        .and_then(|status| status.journal?.restore);
-    matches!(restore, Some(RestoreStatus::Restored { .. }))
 }
 
 /// Returns this node's share of the users who logged in through `handler`.

@@ -12,6 +12,7 @@ use castor_replication::driver::ReplicationHandle;
 use tokio::time::{sleep, timeout};
 
 use super::account_checks::wait_until_started;
+use super::restored_sessions::LateRestores;
 use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVAL_GRACE_PERIOD};
 use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
@@ -80,27 +81,46 @@ impl Deprovisioner {
             self.end_deprovisioned_sessions().await;
 
             remove_passkeys(&self.sso.factors, &self.users).await;
-            let users = Arc::clone(&self.users);
-            let forget = move || users.forget_deprovisioned(&users.deprovisioned_users());
-            castor_util::blocking::run(forget).await;
+
+            // A node that cannot open its journal may have the records only in memory.
+            if !self.sso.replica.is_restore_pending() {
+                let users = Arc::clone(&self.users);
+                let forget = move || users.forget_deprovisioned(&users.deprovisioned_users());
+                castor_util::blocking::run(forget).await;
+            }
 
             self.users.wait_for_deprovisioning().await;
         }
     }
 
-    /// Ends the sessions of users whose name now has a different `id`.
+    /// Ends the sessions of users whose name now has a different `id`. Only a session tells the old
+    /// `id`, so a late restore needs another search.
     async fn watch_reassigned_names(&self, run: TaskRun) {
+        let mut restores = LateRestores::new(&self.handle);
         if run == TaskRun::First {
-            self.users.wait_for_reload().await;
+            self.wait_for_reload_or_restore(&mut restores).await;
         }
 
         loop {
             self.end_sessions_of_old_owners().await;
             // A login of the previous owner may have been under way, unknown to the first search.
-            sleep(LOGIN_DURATION).await;
+            while timeout(LOGIN_DURATION, restores.wait_for_next())
+                .await
+                .is_ok()
+            {
+                self.end_sessions_of_old_owners().await;
+            }
             self.end_sessions_of_old_owners().await;
 
-            self.users.wait_for_reload().await;
+            self.wait_for_reload_or_restore(&mut restores).await;
+        }
+    }
+
+    async fn wait_for_reload_or_restore(&self, restores: &mut LateRestores) {
+        tokio::select! {
+            biased;
+            () = self.users.wait_for_reload() => {}
+            () = restores.wait_for_next() => {}
         }
     }
 

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use castor_documents::{DocumentId, DocumentVersion, SqliteDisk, VersionSet};
+use castor_proto::archive::PendingRestore;
 use castor_replication::driver::ReplicationHandle;
 use prometheus::Registry;
 use tokio::task::JoinError;
 
 use super::AppError;
-use super::account_checks::has_restored_journal;
 use super::deprovisioning::Deprovisioner;
 use super::peer_health::PeerHealth;
+use super::restored_sessions::JournalStart;
 use super::saml::IdpRefresher;
 use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
@@ -45,6 +46,8 @@ use castor_util::{blocking, panics};
 use castor_web::Web;
 
 const PROBLEM_CHECK_PAUSE: Duration = Duration::from_secs(1);
+/// How long sessions that are being restored late may keep a starting node from serving.
+const MAX_LATE_RESTORE_WAIT: Duration = Duration::from_secs(4);
 
 /// Returns whether an absent document store is a loss and not the sign of a new node. Call this
 /// before anything is written to the state folder.
@@ -413,19 +416,29 @@ impl DocumentApplier {
     /// Call this when the registry first has the cluster's definitions. A later call would revoke
     /// the tokens of disabled services again.
     async fn track_generations(&self) {
-        let is_restored = has_restored_journal(&self.handle).await;
+        let start = JournalStart::determine(&self.handle).await;
 
         super::generations::merge(&self.documents, &self.services);
         let clock = self.handle.clone();
         self.services.watch_generations(move || clock.now());
-        if is_restored {
+        if start.follows_outage() {
             revoke_disabled_services(&self.services, &self.handle);
         }
         self.has_loaded_definitions.store(true, Ordering::Relaxed);
     }
 
     async fn finish_startup(&self) {
-        if has_restored_journal(&self.handle).await {
+        let start = JournalStart::determine(&self.handle).await;
+
+        // A node that has joined a running cluster is unlikely to find anything in its journal.
+        let has_sessions =
+            |pending: &PendingRestore| pending.tickets > 0 || start == JournalStart::SetAside;
+        let replica = &self.deprovisioner.sso.replica;
+        replica
+            .wait_for_late_restore(MAX_LATE_RESTORE_WAIT, has_sessions)
+            .await;
+
+        if start.follows_outage() {
             self.deprovisioner.check_restored_sessions().await;
         }
         self.handle.block_readiness(false);
@@ -433,7 +446,7 @@ impl DocumentApplier {
 }
 
 /// Ends the generation of each disabled service that has an earlier end. Other starts take its file
-/// for outdated, but after a restore no peer can have observed the change.
+/// for outdated, but after an outage of all nodes no peer can have observed the change.
 fn revoke_disabled_services(services: &ServiceRegistry, handle: &ReplicationHandle) {
     let (snapshot, recorded) = (services.snapshot(), services.generations.ends());
     let disabled = snapshot

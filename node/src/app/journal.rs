@@ -18,13 +18,13 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Deletes the journal of an earlier process if this one keeps none. It would miss the logouts from
 /// now on.
-pub(super) fn delete_if_disabled(config: &Config) {
+pub(super) fn delete_if_disabled(config: &Config, lock: Option<&JournalFolder>) {
     let path = &config.node.state_folder;
     if config.tickets.has_journal() || !JournalFolder::has_files(path) {
         return;
     }
     let delete = || -> Result<(), JournalError> {
-        let folder = JournalFolder::lock(path)?;
+        let folder = lock.cloned().map_or_else(|| JournalFolder::lock(path), Ok)?;
         folder.delete_journal()?;
         Ok(folder.clear_discard_order()?)
     };
@@ -38,6 +38,7 @@ pub(super) fn delete_if_disabled(config: &Config) {
 
 pub(super) fn start(
     config: &Config,
+    lock: Option<JournalFolder>,
     handle: &ReplicationHandle,
     rng: &Rng,
     tasks: &Supervisor,
@@ -47,6 +48,7 @@ pub(super) fn start(
     }
     let spawned = castor_journal::spawn(
         config.node.state_folder.clone(),
+        lock,
         handle.clone(),
         rng.clone(),
     );
@@ -58,12 +60,20 @@ pub(super) fn start(
 }
 
 /// Writes the last changes. Call this after the listeners are closed.
-pub(super) async fn sync(config: &Config, handle: &ReplicationHandle) {
+pub(super) async fn sync(config: &Config, handle: &ReplicationHandle, is_cluster_stopping: bool) {
     if !config.tickets.has_journal() || !handle.progress().borrow().bootstrapped {
         return;
     }
     lifecycle::extend_stop_timeout(2 * SYNC_TIMEOUT);
-    if tokio::time::timeout(SYNC_TIMEOUT, handle.sync_journal()).await == Ok(Ok(true)) {
+
+    let sync = async {
+        if is_cluster_stopping {
+            handle.sync_journal_for_shutdown().await
+        } else {
+            handle.sync_journal().await
+        }
+    };
+    if tokio::time::timeout(SYNC_TIMEOUT, sync).await == Ok(Ok(true)) {
         tracing::info!("the journal has all sessions");
     } else {
         // Log reference: files/journal-failed

@@ -23,6 +23,7 @@ mod peer_health;
 mod primary_port;
 mod reloads;
 mod replica;
+mod restored_sessions;
 mod routers;
 mod saml;
 mod startup_report;
@@ -32,6 +33,7 @@ mod tasks;
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_journal::JournalFolder;
 use castor_ops::capacity::MemoryBudget;
 use castor_ops::lifecycle::{self, ReloadTriggers, Signals, StopReason};
 use castor_ops::logging::Logging;
@@ -66,6 +68,7 @@ pub struct App {
     reload_triggers: ReloadTriggers,
     public_listeners: PublicListeners,
     internal_listeners: InternalListeners,
+    _folder_lock: Option<JournalFolder>,
 }
 
 impl std::fmt::Debug for App {
@@ -79,9 +82,11 @@ impl App {
     ///
     /// # Errors
     ///
-    /// Fails if a socket cannot be bound or a file cannot be opened. Nothing is left running.
+    /// Fails if another process uses the state folder, a socket cannot be bound or a file cannot be
+    /// opened. Nothing is left running.
     pub async fn start(inputs: NodeInputs, host: Host) -> Result<Self, AppError> {
         let config = &inputs.loaded.config;
+        let lock = state_folder::lock(config)?;
         let metrics = new_metrics(&host.logging)?;
         let tasks = Supervisor::new(&metrics)?;
         let task_guard = tasks.guard();
@@ -89,11 +94,11 @@ impl App {
         // The peers must not hear of a node that cannot serve.
         let sockets = Sockets::bind(&inputs, &*host.network)?;
         let audit = open_audit(&inputs, sockets.http.listen(), &host.clock, &metrics)?;
-        let stored = StoredState::open(&inputs, &host.clock, &metrics)?;
+        let stored = StoredState::open(&inputs, lock.as_ref(), &host.clock, &metrics)?;
 
         let replica =
             RunningReplica::start(&inputs, &*host.network, metrics.registry(), &stored).await?;
-        journal::start(config, replica.handle(), &host.rng, &tasks)?;
+        journal::start(config, lock.clone(), replica.handle(), &host.rng, &tasks)?;
         record_certificate_expiry(&inputs, &metrics);
 
         let components =
@@ -120,6 +125,7 @@ impl App {
             reload_triggers,
             public_listeners,
             internal_listeners,
+            _folder_lock: lock,
         })
     }
 
@@ -231,8 +237,10 @@ impl App {
 
         // Close before the snapshot, or it could restore a session that an operator has ended.
         self.internal_listeners.stop().await;
+        let is_cluster_stopping = components.snapshots.is_shutdown_requested().await;
         components.snapshots.save().await;
-        journal::sync(&components.config.load(), &components.handle).await;
+        let config = components.config.load();
+        journal::sync(&config, &components.handle, is_cluster_stopping).await;
 
         self.replica.stop(SHUTDOWN_GRACE).await;
         components.documents.close().await;

@@ -16,8 +16,9 @@ use prometheus::Registry;
 use super::host::HostNetwork;
 use super::state_folder::StoredState;
 use super::{AppError, peer_addresses};
-use castor_config::Config;
+use castor_config::source::SettingOrigin;
 use castor_config::types::{HostPort, SnapshotMode};
+use castor_config::{Config, LoadedConfig};
 use castor_preflight::NodeInputs;
 
 /// The node retries resolving its own name once a second, because on a container platform the DNS
@@ -120,7 +121,7 @@ fn build_replica_parts(
         keyring: Arc::clone(inputs.keys.ring()),
         wire,
         registry: registry.clone(),
-        tune: engine_configurator(config),
+        tune: engine_configurator(&inputs.loaded),
     };
     let planned = settings.into_parts();
     let (mut net, parts) =
@@ -152,7 +153,12 @@ fn map_start_error(error: &ClusterStartError) -> AppError {
 }
 
 /// Returns a callback that applies the configuration to the engine.
-fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
+fn engine_configurator(loaded: &LoadedConfig) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
+    let config = &loaded.config;
+    let is_wait_configured = loaded.resolved.iter().any(|setting| {
+        setting.key == "tickets.snapshot_wait" && !matches!(setting.origin, SettingOrigin::Default)
+    });
+
     let (cluster, zone) = (config.cluster.clone(), config.node.zone_name());
     let wait_for_restore = config.tickets.snapshot != SnapshotMode::Off;
     let (has_journal, restore_wait) =
@@ -169,6 +175,9 @@ fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) +
         engine.wait_for_restore = wait_for_restore;
         engine.has_journal = has_journal;
         engine.restore_wait = micros(restore_wait);
+        if is_wait_configured {
+            engine.majority_restore_wait = engine.restore_wait;
+        }
         engine.voters = voters;
         engine.has_fixed_voters = false;
         engine.max_lifetime_ms = 0;

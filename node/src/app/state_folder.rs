@@ -1,4 +1,4 @@
-//! Opens what a node keeps on its disk, before it contacts its peers.
+//! Locks and opens what a node keeps on its disk, before it contacts its peers.
 
 use std::net::IpAddr;
 
@@ -6,11 +6,36 @@ use super::{AppError, documents, journal};
 use castor_audit::Audit;
 use castor_cluster::documents::LocalDocuments;
 use castor_cluster::voters::VoterFile;
-use castor_config::ListenAddress;
+use castor_config::{Config, ListenAddress};
+use castor_documents::SqliteDisk;
+use castor_journal::{JournalError, JournalFolder};
 use castor_ops::metrics::Metrics;
 use castor_preflight::NodeInputs;
 use castor_preflight::problem::is_transient;
 use castor_util::clock::Clock;
+
+/// Keeps other processes off the state folder. Returns `None` if the folder cannot be opened, which
+/// its users report.
+///
+/// # Errors
+///
+/// Fails if another process uses the folder.
+pub(super) fn lock(config: &Config) -> Result<Option<JournalFolder>, AppError> {
+    let path = &config.node.state_folder;
+    let _ = std::fs::create_dir_all(path);
+    let locked = JournalFolder::lock(path);
+
+    // Earlier releases may lock only the documents. So does a node on another host, if the folder is
+    // on a network file system.
+    if matches!(locked, Err(JournalError::InUse)) || SqliteDisk::is_in_use(path) {
+        return Err(AppError::failed(format!(
+            "node.state_folder: another process uses {}. Stop that process, or give each node a \
+             folder of its own",
+            path.display()
+        )));
+    }
+    Ok(locked.ok())
+}
 
 /// The contents of the state folder at the start.
 pub(super) struct StoredState {
@@ -28,6 +53,7 @@ impl StoredState {
     /// Fails if the folder belongs to another node or cluster, or to a later release.
     pub(super) fn open(
         inputs: &NodeInputs,
+        lock: Option<&JournalFolder>,
         clock: &Clock,
         metrics: &Metrics,
     ) -> Result<Self, AppError> {
@@ -42,7 +68,7 @@ impl StoredState {
         inputs.keys.check_documents(&documents).map_err(|error| {
             AppError::Configuration(vec![format!("node.state_folder: {error}")])
         })?;
-        journal::delete_if_disabled(config);
+        journal::delete_if_disabled(config, lock);
 
         Ok(Self {
             documents,

@@ -17,6 +17,7 @@ use castor_operators::admin::{Doctor, run_capacity_updates};
 use castor_ops::capacity::PeakRecorder;
 use castor_ops::lifecycle;
 use castor_ops::reload::Reloader;
+use castor_ops::session_journal;
 use castor_ops::tasks::{CRASH_LOOP_FAILURES, Supervisor, Task, TaskFailure};
 use castor_preflight::NodeInputs;
 use castor_server::{Listener, ListenerOptions, RequestScheduler, RunningListener};
@@ -234,6 +235,10 @@ fn start_monitoring_tasks(
     let degraded = node.metrics.degraded.clone();
     let report = move |documents| documents::report_problems(documents, degraded.clone());
     spawn(tasks, Task::new("document_checks"), &node.documents, report);
+
+    let audit = node.audit.clone();
+    let record = move |handle| session_journal::audit_late_restores(handle, audit.clone());
+    spawn(tasks, Task::new("restore_audit"), &node.handle, record);
 
     let task = Task::new("diagnostics");
     spawn(tasks, task, &node.doctor, Doctor::run_publisher);

@@ -68,6 +68,8 @@ pub struct ReapResult {
     pub sessions: Vec<ReapedSession>,
     /// Why the others have not.
     pub failure: Option<TicketError>,
+    /// Whether a restore may bring one of the ended sessions back.
+    pub may_be_undone: bool,
 }
 
 impl From<Session> for SessionToEnd {
@@ -144,6 +146,7 @@ impl Revoker {
 
             match in_flight.join_next().await {
                 Some(Ok((Ok(ended), session))) => {
+                    result.may_be_undone |= ended.may_be_undone;
                     result.sessions.push(self.report(session, ended, origin));
                 }
                 Some(Ok((Err(error), _))) => result.failure = Some(error),
@@ -160,7 +163,7 @@ impl Revoker {
         loop {
             sleep(POLL_INTERVAL).await;
             // The node has to notice a majority even if it serves no request meanwhile.
-            self.tickets.has_cluster_time();
+            self.tickets.observe_cluster();
 
             let generation = self.tickets.revocation_generation();
             if generation == reaped_generation || !self.tickets.is_serving() {

@@ -4,6 +4,7 @@ content-type: application/xml;charset=UTF-8
 expires: Thu, 01 Jan 1970 00:00:00 GMT
 pragma: no-cache
 referrer-policy: same-origin
+retry-after: 5
 x-content-type-options: nosniff
 
 <cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>

@@ -18,10 +18,10 @@ fn status_and_doctor_name_nodes_without_journal() {
             .contains("tickets.snapshot")
     );
     assert_eq!(journal_findings(&first), [""; 0]);
-    assert_failure(
-        &run(&first, &["journal", "discard", "--yes"]),
-        "keeps no journal",
-    );
+    for command in ["restore", "discard"] {
+        let output = run(&first, &["journal", command, "--yes"]);
+        assert_failure(&output, "keeps no journal");
+    }
 
     let second = join(&dir, &first);
 
@@ -56,14 +56,87 @@ fn restore_names_missing_journal_and_then_its_result() {
 }
 
 #[test]
-fn start_alone_ends_wait_and_warns() {
+fn start_alone_ends_wait_and_keeps_the_sessions_pending() {
     let dir = shut_down_with_session();
     let node = start_waiting(&dir);
 
     let output = run(&node, &["start-alone"]);
 
     assert_eq!((output.code, &*output.stdout), (0, "ready\n"));
-    assert!(output.stderr.contains("sessions may be lost"), "{output:?}");
+    assert!(output.stderr.contains("stay in the journals"), "{output:?}");
+    wait_for_status(
+        &node,
+        "\nsessions pending: 1 session or grant is set aside on cas1",
+    );
+    assert_eq!(journal_findings(&node), ["sessions-pending"]);
+    assert_eq!(count_sessions(&node), 0);
+
+    let _second = join(&dir, &node);
+    node.wait_until("the session is back", || count_sessions(&node) == 1);
+}
+
+#[test]
+fn restore_command_states_the_risk_and_ends_the_wait() {
+    let dir = shut_down_with_session();
+    let node = start_waiting(&dir);
+    let preview = run(&node, &["journal", "restore", "--dry-run"]);
+    assert!(preview.stdout.contains("only cas2 recorded"), "{preview:?}");
+    assert_failure(&run(&node, &["journal", "restore"]), "pass --yes");
+    assert_eq!(restore(&node)["state"], "waiting_for_journals");
+
+    let output = run(&node, &["journal", "restore", "--yes"]);
+
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.stderr.contains("would be undone"), "{output:?}");
+    assert_eq!(count_sessions(&node), 1);
+    let repeated = run(&node, &["journal", "restore"]);
+    assert_eq!(
+        (repeated.code, &*repeated.stdout),
+        (0, "no sessions are pending\n")
+    );
+}
+
+#[test]
+fn unreadable_journal_is_reported_until_it_is_restored() {
+    let dir = shut_down_single_node();
+    set_format_version(&dir, 2);
+
+    let node = configure(&dir, "cas1").start();
+    node.wait_ready();
+
+    wait_for_status(
+        &node,
+        "cas1 cannot open its journal: another program or a later release",
+    );
+    assert_eq!(run(&node, &["status"]).code, 3);
+    assert_eq!(run(&node, &["journal", "restore", "--yes"]).code, 3);
+    assert_eq!(journal_findings(&node), ["journal-unreadable"]);
+
+    set_format_version(&dir, 1);
+    node.wait_until("a good status", || run(&node, &["status"]).code == 0);
+    node.wait_until("the session is back", || count_sessions(&node) == 1);
+}
+
+#[test]
+fn loss_of_the_only_journal_is_reported_until_discarded() {
+    let dir = shut_down_single_node();
+    for name in ["journal", "journal-wal"] {
+        dir.write(&format!("cas1/state/{name}"), &"damaged ".repeat(1024));
+    }
+
+    let node = configure(&dir, "cas1").start();
+    node.wait_ready();
+
+    wait_for_status(&node, "\nsessions lost: ");
+    assert_eq!(run(&node, &["status"]).code, 3);
+    assert_eq!(run(&node, &["journal", "restore"]).code, 3);
+    assert_eq!(journal_findings(&node), ["sessions-lost"]);
+    node.wait_until("the audit event", || {
+        dir.read("cas1/audit.log").contains("SESSIONS_LOST")
+    });
+
+    assert_eq!(discard(&dir, &["--yes"]).code, 0);
+    node.wait_until("a good status", || run(&node, &["status"]).code == 0);
 }
 
 #[test]
@@ -166,6 +239,25 @@ fn shut_down_with_session() -> ClusterDir {
     dir
 }
 
+/// Leaves the journal of `cas1`, with one session.
+fn shut_down_single_node() -> ClusterDir {
+    let dir = ClusterDir::new();
+    let mut node = configure(&dir, "cas1").start();
+    node.wait_ready();
+    log_in(&node);
+
+    run(&node, &["shutdown"]);
+    assert_eq!(node.exit_code(), 0);
+    dir
+}
+
+fn set_format_version(dir: &ClusterDir, version: u32) {
+    let journal = rusqlite::Connection::open(dir.path("cas1/state/journal")).unwrap();
+    journal
+        .pragma_update(None, "user_version", version)
+        .unwrap();
+}
+
 fn start_waiting(dir: &ClusterDir) -> NodeProcess {
     let node = configure(dir, "cas1").start();
     wait_for_status(&node, "the journal of cas2. Start or reconnect cas2.");
@@ -209,7 +301,9 @@ fn journal_findings(node: &NodeProcess) -> Vec<String> {
     let report = parse(&run(node, &["doctor", "--json"]));
     let findings = report["findings"].as_array().unwrap().iter();
     let codes = findings.map(|finding| finding["code"].as_str().unwrap().to_owned());
-    codes.filter(|code| code.starts_with("journal")).collect()
+    codes
+        .filter(|code| code.starts_with("journal") || code.starts_with("sessions"))
+        .collect()
 }
 
 fn run(node: &NodeProcess, args: &[&str]) -> CommandOutput {

@@ -118,7 +118,7 @@ fn every_operator_endpoint_is_documented() {
         &paths(section(&page, "\n## State of the node")),
     );
 
-    let admin = ["mod", "outage", "ownership", "upstreams"]
+    let admin = ["mod", "journal", "outage", "ownership", "upstreams"]
         .map(|file| read(&format!("node/operators/src/admin/{file}.rs")));
     let admin = admin.concat();
     let served = to_set(all_between(&admin, "\"/admin/v1", "\""));

@@ -67,7 +67,9 @@ fn extra_node_log(demo: &DemoCluster) -> String {
 fn duplicate_node_name_is_refused_with_peer_address() {
     let demo = DemoCluster::start();
     let pids: Vec<u32> = demo.cluster.nodes.iter().map(|n| n.pid).collect();
-    let mut duplicate = spawn_extra_node(&demo, 0, &[]);
+    let state = demo.folder().join("stranger");
+    let state = format!("node.state_folder={}", state.display());
+    let mut duplicate = spawn_extra_node(&demo, 0, &[&state]);
     let exit_status = wait::poll(TIMEOUT, || {
         duplicate.try_wait().expect("poll the child process")
     });

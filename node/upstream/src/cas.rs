@@ -111,6 +111,7 @@ impl CasUpstream {
             .and_then(Element::text);
         Ok(UpstreamLogout {
             aliases: vec![provider.alias(&["ticket", ticket.map_err(invalid)?.trim()])],
+            is_signed: false,
             response: None,
         })
     }

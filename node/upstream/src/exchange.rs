@@ -156,6 +156,8 @@ pub struct RemoteSession {
 pub struct UpstreamLogout {
     /// Sessions with any of these aliases are to be ended.
     pub aliases: Vec<String>,
+    /// Whether the request has a verified signature. Otherwise anybody may have made it up.
+    pub is_signed: bool,
     /// The logout response, if the IdP expects the browser to return.
     pub response: Option<BrowserMessage>,
 }

@@ -410,6 +410,7 @@ impl OidcUpstream {
         };
         Ok(UpstreamLogout {
             aliases: vec![alias],
+            is_signed: message.single("logout_token").is_some(),
             response: None,
         })
     }

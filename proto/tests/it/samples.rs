@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use castor_proto::archive::{
+    ArchiveOrder, ArchiveReport, ArchiveState, ArchivedJournal, JournalArchive, PendingRestore,
+    RestoreObstacle,
+};
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::{FailureCount, FailureCounterId, FailureKey, minute_of};
 use castor_proto::fields::{ExtensionField, Fields};
@@ -440,6 +444,7 @@ pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
         ),
         ("failures", failures()),
         ("journal", journal_report()),
+        ("archive", archive_report()),
     ]
 }
 
@@ -475,6 +480,52 @@ fn journal_report() -> PeerMessage {
             uptime_ms: 900,
             ticket_time: Some(now + 4),
         }),
+    }))
+}
+
+fn archive_report() -> PeerMessage {
+    let now = TicketTime::from_millis(1_795_000_000_000);
+    let member = Member {
+        node: NodeName::parse("cas2").unwrap(),
+        incarnation: Incarnation([2; 16]),
+    };
+    let journal = ArchivedJournal {
+        contents: JournalContents {
+            writer: Incarnation([1; 16]),
+            roster: vec![member.clone()],
+            written_at: now + 1,
+            written_wall: now.to_wall_time(2),
+        },
+        stop: vec![member.clone()],
+        state: ArchiveState::Restored,
+        has_entries: true,
+        is_complete: false,
+        is_exposed: true,
+        set_aside_at: now + 3,
+    };
+
+    PeerMessage::Archive(Box::new(ArchiveReport {
+        version: 300,
+        archive: Some(JournalArchive {
+            journals: vec![journal],
+            merged: vec![Incarnation([3; 16])],
+            legacy_serving_since: now,
+            stop: vec![member.clone()],
+        }),
+        is_durable: true,
+        shifts: vec![(Incarnation([1; 16]), 7_200_000)],
+        never_served: vec![Incarnation([4; 16])],
+        pending: Some(PendingRestore {
+            tickets: 9,
+            written_wall: Some(now.to_wall_time(4)),
+            since: now + 5,
+            obstacle: RestoreObstacle::LostJournals(vec![member.node]),
+        }),
+        orders: vec![ArchiveOrder {
+            writer: Incarnation([5; 16]),
+            state: ArchiveState::Discarded,
+        }],
+        stopped_at: Some(7),
     }))
 }
 

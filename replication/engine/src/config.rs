@@ -89,8 +89,10 @@ pub struct Config {
     pub wait_for_restore: bool,
     /// Whether the host stores a journal. Default false.
     pub has_journal: bool,
-    /// How long a restore waits for missing journals. Default 60 s.
+    /// How long a restore waits for missing journals or the correct time. Default 60 s.
     pub restore_wait: Micros,
+    /// How long it waits for missing journals once a majority of the members is back. Default 8 s.
+    pub majority_restore_wait: Micros,
     /// Time limit of a drain (rule 21). Default 15 s.
     pub drain_timeout: Micros,
     /// How long after the last disturbance a difference is reported as a divergence (rule 19).
@@ -188,6 +190,7 @@ impl Config {
             wait_for_restore: false,
             has_journal: false,
             restore_wait: 60_000 * MS,
+            majority_restore_wait: 8_000 * MS,
             drain_timeout: 15_000 * MS,
             quiet_period: 10_000 * MS,
             wire: version::CURRENT,

@@ -192,8 +192,13 @@ pub enum Command {
     },
     /// Write everything to the journal, before the process exits.
     SyncJournal,
-    /// Make all starting nodes discard their journals.
+    /// The same while all nodes stop, so that a majority of their journals can be restored.
+    SyncJournalForShutdown,
+    /// Make all starting nodes discard their journals, or all serving nodes those that they have
+    /// set aside.
     DiscardJournals,
+    /// Restore the journals that are set aside, although revocations may be missing.
+    ApproveRestore,
     /// Return the engine's status.
     Status,
 }
@@ -218,7 +223,9 @@ impl Command {
                 | Self::Voters(_)
                 | Self::StartAlone
                 | Self::SyncJournal
+                | Self::SyncJournalForShutdown
                 | Self::DiscardJournals
+                | Self::ApproveRestore
         )
     }
 }
@@ -240,6 +247,8 @@ pub struct GossipMember {
     pub upgrade: UpgradeState,
     /// Whether it keeps a journal.
     pub has_journal: bool,
+    /// Whether it can also set a journal aside, which release 0.3 cannot.
+    pub has_archive: bool,
 }
 
 /// An input to the engine.

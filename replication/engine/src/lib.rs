@@ -64,8 +64,11 @@ pub use input::{
     Command, Durability, GossipMember, Input, NewReusableTicket, NewSingleUseTicket, Now,
     TicketKeys,
 };
+pub use journal::archive::closed_set::{ArchiveGaps, PresentArchive, find_archive_gaps};
+pub use journal::archive::status::{LateRestoreStatus, SessionLoss};
 pub use journal::io::{
-    FoundJournal, JournalRequest, JournalResponse, JournalSection, WriteOutcome, WriteScope,
+    FoundJournal, JournalRequest, JournalResponse, JournalSection, StoredJournal, WriteOutcome,
+    WriteScope,
 };
 pub use journal::status::{ClockProblem, JournalStatus, RestoreStatus, SkipReason};
 pub use membership::reachability::{Connectivity, MfaQuorum, NodeNotice, Reachability, SeedStatus};
@@ -436,7 +439,9 @@ impl Engine {
             Command::FinishUpgrade => self.finish_upgrade(command_id),
             Command::Restore { entries, done } => self.restore(command_id, &entries, done),
             Command::SyncJournal => self.sync_journal(command_id),
+            Command::SyncJournalForShutdown => self.sync_journal_for_shutdown(command_id),
             Command::DiscardJournals => self.discard_journals(command_id),
+            Command::ApproveRestore => self.approve_restore(command_id),
             Command::Status => self.reply(command_id, Reply::Status(Box::new(self.status()))),
         }
     }
@@ -533,6 +538,7 @@ impl Engine {
             } => self.on_round_reply(from, rpc, position, digests),
             PeerMessage::Failures { counters } => self.on_failures(&counters),
             PeerMessage::Journal(report) => self.on_journal_report(from, *report),
+            PeerMessage::Archive(report) => self.on_archive_report(from, *report),
         }
     }
 

@@ -12,8 +12,8 @@ use castor_proto::version::WireVersion;
 use castor_proto::voters::VoterRecord;
 
 use crate::{
-    JournalRequest, JournalStatus, NodeNotice, ProtocolViolation, Reachability, RestoreStatus,
-    StartBlocked, UpgradeState, VoteReport,
+    JournalRequest, JournalStatus, LateRestoreStatus, NodeNotice, ProtocolViolation, Reachability,
+    RestoreStatus, StartBlocked, UpgradeState, VoteReport,
 };
 
 use crate::config::Micros;
@@ -242,7 +242,7 @@ pub enum Reply {
         /// Nodes with an older release, or limited to an older wire version.
         behind: Vec<NodeName>,
     },
-    /// The result of `SyncJournal` or `DiscardJournals`.
+    /// The result of a command on the journal.
     Journal {
         /// False if the disk is faulty, or if it is too late to discard.
         succeeded: bool,
@@ -280,6 +280,8 @@ pub enum EngineEvent {
     BootstrapProgress(BootstrapStatus),
     /// The progress or result of a restore from the journal.
     Restore(RestoreStatus),
+    /// The state of the sessions that are set aside has changed.
+    LateRestore(LateRestoreStatus),
     /// The node is blocked from becoming ready.
     StartBlocked(StartBlocked),
     /// Empty nodes start a cluster, although an expected node was not reached (rule 40).

@@ -19,8 +19,8 @@ use super::node_tags::NodeTagCache;
 use super::transport::{NetEvent, Transport};
 use super::{log, notices};
 use crate::engine::{
-    Command, Engine, EngineEvent, HostClock, Input, Micros, Output, PAUSE_THRESHOLD, Reply,
-    ServingState,
+    Command, Engine, EngineEvent, HostClock, Input, LateRestoreStatus, Micros, Output,
+    PAUSE_THRESHOLD, Reply, ServingState,
 };
 
 /// Keeps a flood of one kind of input from starving the others.
@@ -405,6 +405,13 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
+    fn publish_late_restore(&self, status: &LateRestoreStatus) {
+        let shared = &self.inbox.shared;
+        let before = shared.late_restore.send_replace(status.clone());
+        shared.journal_metrics.record_late_restore(&before, status);
+        log::log_late_restore(&before, status);
+    }
+
     fn handle_engine_event(&mut self, event: EngineEvent) {
         log::log_event(&event);
         match event {
@@ -413,6 +420,7 @@ impl<T: Transport> EventLoop<'_, T> {
                     .progress
                     .send_modify(|progress| progress.bootstrapped = true);
             }
+            EngineEvent::LateRestore(status) => self.publish_late_restore(&status),
             EngineEvent::Phase(phase) => {
                 self.transport.set_phase(phase);
                 self.inbox

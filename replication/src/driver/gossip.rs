@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::config::GossipSettings;
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE,
-    format_clock, format_phase, format_upgrade,
+    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE,
+    KEY_WIRE, KEY_ZONE, format_clock, format_phase, format_upgrade,
 };
 use super::gossip_transport::GossipTransport;
 use super::members::{MemberTracker, update_own_state};
@@ -100,7 +100,7 @@ async fn run_once(
     let journal = shared
         .config
         .has_journal
-        .then(|| (KEY_JOURNAL, "1".to_owned()));
+        .then(|| (KEY_JOURNAL, JOURNAL_WITH_ARCHIVE.to_string()));
     let initial_keys = journal
         .into_iter()
         .chain(initial_keys)

@@ -14,8 +14,10 @@ pub(super) const KEY_INCARNATION: &str = "incarnation";
 pub(super) const KEY_PHASE: &str = "phase";
 pub(super) const KEY_WIRE: &str = "wire";
 pub(super) const KEY_ZONE: &str = "zone";
-/// Present if the node keeps a journal.
+/// Present if the node keeps a journal. Release 0.3 has the value 1, and reads no value.
 pub(super) const KEY_JOURNAL: &str = "journal";
+/// The lowest value of [`KEY_JOURNAL`] for a node that also keeps an archive.
+pub(super) const JOURNAL_WITH_ARCHIVE: u32 = 2;
 /// Four values in milliseconds: the start of ticket time, the host's clock minus ticket time, when
 /// the wall offset was chosen, and that offset.
 pub(super) const KEY_CLOCK: &str = "clock";

@@ -92,6 +92,7 @@ pub(super) struct PublishedState {
     pub(super) reach_metrics: ReachabilityMetrics,
     pub(super) has_journal: bool,
     pub(super) journal_metrics: JournalMetrics,
+    pub(super) late_restore: watch::Sender<crate::engine::LateRestoreStatus>,
     pub(super) journal_jobs: Mutex<Option<mpsc::Receiver<JournalJob>>>,
 }
 

@@ -79,6 +79,7 @@ impl EngineInbox {
             reach_metrics,
             has_journal: config.has_journal,
             journal_metrics: JournalMetrics::new(&parts.registry)?,
+            late_restore: watch::Sender::default(),
             journal_jobs: Some(journal_queue).into(),
         });
         let (jobs, job_queue) = mpsc::channel(MAX_QUEUED_JOBS);

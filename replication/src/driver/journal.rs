@@ -1,10 +1,11 @@
 //! Connects the engine to the thread that stores the journal, and publishes the journal's metrics.
 
-use prometheus::{Gauge, IntGauge, Registry};
+use castor_proto::archive::RestoreObstacle;
+use prometheus::{Gauge, IntCounter, IntGauge, Registry};
 use tokio::sync::mpsc;
 
 use super::reachability_metrics::register;
-use crate::engine::{JournalRequest, JournalResponse, JournalStatus};
+use crate::engine::{JournalRequest, JournalResponse, JournalStatus, LateRestoreStatus};
 
 /// Each engine has at most one request, but a stalled disk may outlast several engines.
 pub(super) const MAX_QUEUED_REQUESTS: usize = 16;
@@ -46,9 +47,9 @@ impl JournalClient {
             .is_err()
         {
             // Cannot fail, because the previous request has no responses left.
-            let _ = self
-                .response_tx
-                .try_send(JournalResponse::Failed { is_deleted: false });
+            let _ = self.response_tx.try_send(JournalResponse::Failed {
+                is_invalidated: false,
+            });
         }
     }
 }
@@ -59,6 +60,10 @@ pub(super) struct JournalMetrics {
     faulty: IntGauge,
     lag: Gauge,
     size: IntGauge,
+    restore_pending: IntGauge,
+    pending_tickets: IntGauge,
+    restored_tickets: IntCounter,
+    sessions_lost: IntGauge,
 }
 
 impl JournalMetrics {
@@ -85,6 +90,25 @@ impl JournalMetrics {
                 ),
             )?,
             size: gauge("castor_journal_size_bytes", "Size of the journal on disk.")?,
+            restore_pending: gauge(
+                "castor_journal_restore_pending",
+                "1 if sessions are set aside on any node, and cannot be restored yet.",
+            )?,
+            pending_tickets: gauge(
+                "castor_journal_pending_tickets",
+                "Sessions and grants that are set aside, on the node that has the most.",
+            )?,
+            restored_tickets: register(
+                registry,
+                IntCounter::new(
+                    "castor_journal_restored_tickets_total",
+                    "Sessions and grants that this node has restored while it served.",
+                ),
+            )?,
+            sessions_lost: gauge(
+                "castor_journal_sessions_lost",
+                "1 if this node has lost sessions for good within the last day.",
+            )?,
         })
     }
 
@@ -96,5 +120,18 @@ impl JournalMetrics {
         self.lag.set(status.lag as f64 / 1e6);
         self.size
             .set(i64::try_from(status.bytes).unwrap_or(i64::MAX));
+    }
+
+    pub(super) fn record_late_restore(&self, before: &LateRestoreStatus, now: &LateRestoreStatus) {
+        let pending = now.pending.as_ref();
+        let is_blocked = pending.is_some_and(|it| it.obstacle != RestoreObstacle::InProgress);
+        let tickets = pending.map_or(0, |pending| pending.tickets);
+
+        self.restore_pending.set(is_blocked.into());
+        self.pending_tickets
+            .set(i64::try_from(tickets).unwrap_or(i64::MAX));
+        self.restored_tickets
+            .inc_by(now.restored.saturating_sub(before.restored));
+        self.sessions_lost.set(now.loss.is_some().into());
     }
 }

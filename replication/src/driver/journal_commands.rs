@@ -2,11 +2,11 @@
 
 use std::sync::PoisonError;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::handle::{ReplicationError, ReplicationHandle, unexpected_reply};
 use super::journal::JournalJob;
-use crate::engine::{Command, Reply};
+use crate::engine::{Command, LateRestoreStatus, Reply};
 
 impl ReplicationHandle {
     /// Returns whether this node keeps a journal.
@@ -29,8 +29,33 @@ impl ReplicationHandle {
         self.execute_on_journal(Command::SyncJournal).await
     }
 
-    /// Makes all starting nodes discard their journals. Returns false if this node keeps no
-    /// journal, or if sessions are already being restored or served.
+    /// Like [`Self::sync_journal`], but also waits up to five seconds for the peers to do the same.
+    /// A majority of their journals is then enough for a restore.
+    ///
+    /// # Errors
+    /// Fails if the node is overloaded or replication has stopped.
+    pub async fn sync_journal_for_shutdown(&self) -> Result<bool, ReplicationError> {
+        self.execute_on_journal(Command::SyncJournalForShutdown)
+            .await
+    }
+
+    /// Returns the state of the sessions that are set aside on any node.
+    pub fn late_restore(&self) -> watch::Receiver<LateRestoreStatus> {
+        self.shared.late_restore.subscribe()
+    }
+
+    /// Lets all linked nodes restore the sessions that they have set aside, although revocations may
+    /// be missing. Returns false if no sessions wait for that.
+    ///
+    /// # Errors
+    /// Fails if the node is overloaded or replication has stopped.
+    pub async fn approve_restore(&self) -> Result<bool, ReplicationError> {
+        self.execute_on_journal(Command::ApproveRestore).await
+    }
+
+    /// Makes all starting nodes discard their journals. On a serving node, it gives up what is
+    /// pending, lost or unreadable. Returns false if there is nothing of that kind, or if sessions
+    /// are being loaded.
     ///
     /// # Errors
     /// Fails if the node is overloaded or replication has stopped.

@@ -1,9 +1,11 @@
 //! Logs the engine's events.
 
+use castor_proto::archive::RestoreObstacle;
 use castor_proto::ids::Member;
 
 use crate::engine::{
-    EngineEvent, Reachability, RestoreStatus, SkipReason, StartBlocked, UpgradeState,
+    EngineEvent, LateRestoreStatus, Reachability, RestoreStatus, SkipReason, StartBlocked,
+    UpgradeState,
 };
 
 fn log_removed(member: &Member, here: bool) {
@@ -99,10 +101,36 @@ fn log_restore(status: &RestoreStatus) {
             tracing::warn!(reason = %status, "the sessions cannot be restored yet");
         }
         RestoreStatus::Skipped(reason) if *reason != SkipReason::PeerIsServing => {
-            // Log reference: cluster/journal-skipped | The field `reason` says why | None. Users log in again, unless a peer restores its journal
-            tracing::warn!(%reason, "the sessions in this node's journal are not restored");
+            // Log reference: cluster/journal-skipped | The field `reason` says why | None yet. The journal is set aside, and `castor status`
+            // says if its sessions are missing
+            tracing::warn!(%reason, "the node starts without the sessions in its journal");
         }
         _ => tracing::info!("{status}"),
+    }
+}
+
+pub(super) fn log_late_restore(before: &LateRestoreStatus, status: &LateRestoreStatus) {
+    if status.restored > before.restored {
+        let tickets = status.restored - before.restored;
+        tracing::info!(tickets, "restored sessions that were set aside");
+    }
+
+    let known = before.pending.as_ref().map(|pending| &pending.obstacle);
+    if let Some(pending) = &status.pending
+        && pending.obstacle != RestoreObstacle::InProgress
+        && known != Some(&pending.obstacle)
+    {
+        // Log reference: cluster/journal-pending | After an outage, a journal is missing or the clocks are wrong | Run `castor status`, and follow
+        // the runbook "After an outage"
+        tracing::warn!(
+            tickets = pending.tickets, reason = %pending.obstacle,
+            "sessions are set aside, and cannot be restored yet"
+        );
+    }
+
+    if let Some(reason) = status.loss.filter(|_| before.loss.is_none()) {
+        // Log reference: cluster/journal-lost | The field `reason` says why | None. Their users log in again
+        tracing::error!(%reason, "sessions from before an outage are lost");
     }
 }
 
@@ -171,6 +199,7 @@ pub(super) fn log_event(event: &EngineEvent) {
         EngineEvent::ClockOverruled
         | EngineEvent::Refused { .. }
         | EngineEvent::Acknowledged { .. }
+        | EngineEvent::LateRestore(_)
         | EngineEvent::Notice(_)
         | EngineEvent::Reachability(_) => {}
     }

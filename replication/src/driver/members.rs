@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE,
-    parse_clock, parse_phase, parse_upgrade,
+    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE,
+    KEY_WIRE, KEY_ZONE, parse_clock, parse_phase, parse_upgrade,
 };
 use super::last_heard::{HEALTH_INTERVAL, LocalHealth};
 use super::shared::{MemberInfo, NetworkState};
@@ -151,6 +151,7 @@ impl MemberTracker {
             wire: info.wire.as_deref().and_then(parse_max_version),
             upgrade: info.upgrade,
             has_journal: info.has_journal,
+            has_archive: info.has_archive,
         };
         let gossip = members.iter().map(summarize).collect();
         self.shared.members.send_replace(members);
@@ -327,6 +328,10 @@ fn parse_member(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
         alive: true,
         phase: state.get(KEY_PHASE).and_then(parse_phase),
         has_journal: state.get(KEY_JOURNAL).is_some(),
+        has_archive: state
+            .get(KEY_JOURNAL)
+            .and_then(|version| version.parse().ok())
+            >= Some(JOURNAL_WITH_ARCHIVE),
         zone: state
             .get(KEY_ZONE)
             .and_then(|zone| ZoneName::parse(zone).ok()),

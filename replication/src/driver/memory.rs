@@ -127,6 +127,7 @@ impl MemoryNet {
                 wire: Some(config.wire.number()),
                 upgrade: UpgradeState::None,
                 has_journal: config.has_journal,
+                has_archive: config.has_journal,
             },
             peers: BTreeMap::new(),
         };

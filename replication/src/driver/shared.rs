@@ -49,6 +49,8 @@ pub struct MemberInfo {
     pub zone: Option<ZoneName>,
     /// Whether it keeps a journal.
     pub has_journal: bool,
+    /// Whether it can also set a journal aside.
+    pub has_archive: bool,
     /// The wire versions it speaks, as text.
     pub wire: Option<String>,
     /// Its published clock state.

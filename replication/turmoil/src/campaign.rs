@@ -1,6 +1,5 @@
 //! Runs many seeds, each in a process of its own, so that earlier runs cannot influence it.
 
-use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Instant;
@@ -30,8 +29,6 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expectation {
     NoViolation,
-    /// This known defect, and no violation.
-    KnownDefect(String),
     /// A violation whose text contains this.
     Violation(String),
 }
@@ -41,8 +38,6 @@ struct Totals {
     runs: u64,
     failures: u64,
     sums: RunReport,
-    /// The seeds that have found each known defect.
-    known_defects: BTreeMap<String, Vec<u64>>,
 }
 
 /// Returns the jobs of `seeds.txt`.
@@ -60,7 +55,6 @@ fn parse_job(line: &str) -> Result<Job, BoxError> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let (planted, expectation) = match words[1..] {
         ["passes"] => (None, Expectation::NoViolation),
-        ["shows", defect] => (None, Expectation::KnownDefect(defect.to_owned())),
         ["with", planted, "violates", rule] => (
             Some(PlantedDefect::from_str(planted, false)?),
             Expectation::Violation(rule.to_owned()),
@@ -101,13 +95,6 @@ pub fn run(
 
     let totals = totals.into_inner().expect("not poisoned");
     totals.sums.print_counts();
-    for (defect, seeds) in &totals.known_defects {
-        let examples = &seeds[..seeds.len().min(10)];
-        println!(
-            "{:>10} seeds with the known defect {defect}, such as {examples:?}",
-            seeds.len()
-        );
-    }
     println!(
         "{} seeds, {} simulated s of 3 nodes, {} failed",
         totals.runs, totals.sums.simulated_seconds, totals.failures
@@ -124,9 +111,6 @@ impl Job {
         ];
         if let Some(planted) = &self.planted {
             arguments.extend(["--plant".to_owned(), value_name(planted)]);
-        }
-        if let Expectation::KnownDefect(defect) = &self.expectation {
-            arguments.extend(["--until".to_owned(), defect.clone()]);
         }
         arguments
     }
@@ -168,13 +152,8 @@ impl Job {
             }
             (_, Some(violation)) => Some(violation.clone()),
             (Expectation::NoViolation, None) => None,
-            (Expectation::KnownDefect(defect), None)
-                if report.known_defects.contains_key(defect) =>
-            {
-                None
-            }
             (expectation, None) => Some(format!(
-                "it no longer finds {expectation:?}. If that is fixed, let the seed pass in seeds.txt. Otherwise look for another seed"
+                "it no longer finds {expectation:?}. Look for another seed"
             )),
         }
     }
@@ -196,20 +175,13 @@ impl Totals {
                     "{command}: FAILED. Replay it with `make turmoil RUN=\"{command}\"`\n{failure}"
                 );
             }
-            None => {
-                let shown = result.iter().flat_map(|report| report.known_defects.keys());
-                let shown: String = shown.map(|defect| format!(", shows {defect}")).collect();
-                println!("{command}: as expected{shown}");
-            }
+            None => println!("{command}: as expected"),
         }
 
         let Ok(report) = result else { return };
         self.sums.simulated_seconds += report.simulated_seconds;
         for (name, count) in &report.counts {
             self.sums.count(name, *count);
-        }
-        for defect in report.known_defects.into_keys() {
-            self.known_defects.entry(defect).or_default().push(job.seed);
         }
     }
 }
@@ -225,22 +197,17 @@ mod tests {
 
     #[test]
     fn kept_seed_fails_unless_it_finds_what_it_found() {
-        let known = RunReport {
-            known_defects: BTreeMap::from([("RestoreAbandoned".to_owned(), String::new())]),
-            ..RunReport::default()
-        };
         let violated = RunReport {
             violations: vec!["login 3 has passed MfaRequired(0)".to_owned()],
             ..RunReport::default()
         };
-        let reports = [RunReport::default(), known, violated];
+        let reports = [RunReport::default(), violated];
 
         for (line, expected) in [
-            ("1 passes", [true, true, false]),
-            ("1 shows RestoreAbandoned", [false, true, false]),
+            ("1 passes", [true, false]),
             (
                 "1 with missing-is-empty violates MfaRequired",
-                [false, false, true],
+                [false, true],
             ),
         ] {
             let job = parse_job(line).unwrap();

@@ -72,9 +72,6 @@ struct Arguments {
     /// Plant a defect, which the scenario `security` should find.
     #[arg(long, requires = "scenario")]
     plant: Option<PlantedDefect>,
-    /// End the run when it has shown this known defect.
-    #[arg(long, requires = "seed", value_name = "DEFECT", value_parser = security::parse_known_defect)]
-    until: Option<String>,
     /// Print every event.
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -98,8 +95,8 @@ enum Scenario {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match (arguments.scenario, arguments.seed) {
-        (Some(Scenario::Tickets), _) if arguments.plant.is_some() || arguments.until.is_some() => {
-            Err("--plant and --until need the scenario `security`".into())
+        (Some(Scenario::Tickets), _) if arguments.plant.is_some() => {
+            Err("--plant needs the scenario `security`".into())
         }
         (Some(scenario), Some(seed)) => replay(scenario, seed, &arguments),
         (Some(scenario), None) => Ok(run_seeds(scenario, &arguments)),
@@ -173,15 +170,14 @@ fn replay(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<bool, 
     if arguments.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
-        for finding in report.known_defects.values().chain(&report.violations) {
+        for finding in &report.violations {
             println!("{finding}");
         }
         report.print_counts();
         println!(
-            "seed {seed}: {} simulated s, digest {}, {} known defects, {} violations",
+            "seed {seed}: {} simulated s, digest {}, {} violations",
             report.simulated_seconds,
             report.digest,
-            report.known_defects.len(),
             report.violations.len()
         );
     }
@@ -204,7 +200,7 @@ fn simulate(scenario: Scenario, seed: u64, arguments: &Arguments) -> Result<RunR
 
     let mut report = match scenario {
         Scenario::Tickets => tickets::run(seed)?,
-        Scenario::Security => security::run(seed, arguments.plant, arguments.until.clone())?,
+        Scenario::Security => security::run(seed, arguments.plant)?,
     };
     report.simulated_seconds = clock::elapsed().as_secs();
     report.digest = trace::end();

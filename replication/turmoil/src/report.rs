@@ -12,8 +12,6 @@ pub struct RunReport {
     pub digest: String,
     /// How often something has happened, by name.
     pub counts: BTreeMap<String, u64>,
-    /// The first case of each known defect, with its history.
-    pub known_defects: BTreeMap<String, String>,
     /// The broken promises, each with its history.
     pub violations: Vec<String>,
 }

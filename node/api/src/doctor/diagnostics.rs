@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::journal::JournalState;
+use crate::journal::{JournalProblem, JournalState};
 use crate::oidc::OidcProvider;
 use crate::status::NodeStatus;
 use crate::upstream::UpstreamState;
@@ -199,6 +199,8 @@ pub struct ClusterDiagnostics {
     pub status: NodeStatus,
     /// The state of the journal on each node that has responded.
     pub journals: BTreeMap<String, JournalState>,
+    /// What keeps sessions from being restored, according to each peer that has responded.
+    pub peer_journal_problems: BTreeMap<String, Vec<JournalProblem>>,
     /// The reports of all nodes, including the queried one.
     pub nodes: BTreeMap<String, NodeReport>,
     pub differences: Vec<NodeDifference>,

@@ -85,9 +85,13 @@ async fn end_session(context: &RequestContext<'_>, id: &str) -> Result<TicketId,
         stale_key: false,
         fields: Fields::default(),
     };
-    logout::end_session(context, &presented, LogoutInitiator::ApiClient, None)
+
+    let outcome = logout::end_session(context, &presented, LogoutInitiator::ApiClient, None)
         .await
         .map_err(Denial::from)?;
+    if outcome.may_be_undone {
+        return Err(Denial::UNDECIDED.into());
+    }
     Ok(id)
 }
 

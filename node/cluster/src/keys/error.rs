@@ -56,6 +56,11 @@ pub enum KeyChangeError {
          anyway"
     )]
     InUse(String),
+    /// A journal that has not been restored, or its sessions, may need the key.
+    #[error(
+        "a journal that is waiting to be restored, or is kept for a day after a long outage, may need this key; use --force to remove it anyway"
+    )]
+    RestorePending,
     /// The node is not banned.
     #[error("{0} is not banned; castor members list shows the banned nodes")]
     NotBanned(NodeName),

@@ -399,6 +399,9 @@ impl KeyManager {
             Some(Some(_)) if !force && !self.is_expired(&state, id) => {
                 return Err(KeyChangeError::InUse(self.format_expiry(&state, Some(id))));
             }
+            Some(Some(_)) if !force && self.may_restore_sessions() => {
+                return Err(KeyChangeError::RestorePending);
+            }
             Some(_) => {
                 // A stolen key exposes every data key that it ever wrapped.
                 if let Some(until) = state.retired_at(id).filter(|_| force) {
@@ -420,6 +423,10 @@ impl KeyManager {
 
     /// Removes the keys that no session needs any more.
     async fn remove_expired(&self) -> Result<Vec<KeyId>, KeyChangeError> {
+        if self.may_restore_sessions() {
+            return Ok(Vec::new());
+        }
+
         let state = self.state();
         let keys = state.sorted_keys().into_iter().map(|entry| entry.key.id());
         let mut expired: Vec<KeyId> = keys.filter(|id| self.is_expired(&state, *id)).collect();
@@ -458,6 +465,13 @@ impl KeyManager {
             (handle.to_wall_time(oldest), in_use)
         });
         task.await
+    }
+
+    fn may_restore_sessions(&self) -> bool {
+        let status = self.0.handle.late_restore();
+        let status = status.borrow();
+
+        status.pending.is_some() || status.is_downtime_in_doubt
     }
 
     fn is_expired(&self, state: &ClusterKeyState, id: KeyId) -> bool {

@@ -150,7 +150,7 @@ impl Replica {
                     .await?;
             }
             DeviceDecision::Denied => {
-                self.end_by_key(id.key(), TicketKind::Pgt).await?;
+                self.end_by_key(id.key(), TicketKind::Pgt, 0).await?;
             }
         }
         Ok(true)

@@ -34,6 +34,15 @@ pub struct GrantId {
     pub key: TicketKey,
 }
 
+/// What a token and its client tell about a grant that no reachable node may have.
+#[derive(Debug, Clone, Copy)]
+pub struct GrantHint {
+    /// Whether the grant is known to have an offline session.
+    pub is_offline: bool,
+    /// The lifetime of its refresh tokens, or 0 if it has none.
+    pub lifetime_ms: u64,
+}
+
 /// Marks a session as belonging to a client with `offline_access`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfflineAccess {
@@ -285,36 +294,55 @@ impl Tickets {
     /// has acknowledged, or after one second.
     ///
     /// # Errors
-    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The grant may then still
-    /// be valid.
-    pub async fn end_grant(&self, grant: GrantId) -> Result<(), TicketError> {
-        self.end_by_key(grant.key, TicketKind::Pgt).await?;
-        match self.find_session_by_key(grant.session).await {
-            SessionLookup::Live(session) if session.offline.is_some() => {
-                self.end_offline_session(grant.session).await
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable, or if a waiting journal
+    /// could undo the revocation. The grant may then still be valid.
+    pub async fn end_grant(&self, grant: GrantId, hint: GrantHint) -> Result<(), TicketError> {
+        let is_offline = match self.find_session_by_key(grant.session).await {
+            SessionLookup::Live(session) | SessionLookup::Idle(session) => {
+                session.offline.is_some()
             }
-            _ => Ok(()),
+            SessionLookup::NotFound | SessionLookup::Undecided => hint.is_offline,
+            SessionLookup::Ended => false,
+        };
+
+        let destroyed = self
+            .end_by_key(grant.key, TicketKind::Pgt, hint.lifetime_ms)
+            .await?;
+        if is_offline {
+            self.end_by_key(grant.session, TicketKind::Tgt, hint.lifetime_ms)
+                .await?;
         }
+
+        if self.may_be_undone(&destroyed) {
+            return Err(TicketError::Unavailable);
+        }
+        Ok(())
     }
 
-    /// Ends a client's offline session.
+    /// Ends a client's offline session that this node has.
     ///
     /// # Errors
     /// Returns [`TicketError::Unavailable`] if replication is unavailable. The session then stays
     /// valid.
     pub async fn end_offline_session(&self, session: TicketKey) -> Result<(), TicketError> {
-        self.end_by_key(session, TicketKind::Tgt).await
+        self.end_by_key(session, TicketKind::Tgt, 0).await?;
+        Ok(())
     }
 
     /// Revokes the grant and offline session of a code, even if they are still being created.
+    /// `lifetime_ms` is the lifetime of the client's refresh tokens.
     ///
     /// # Errors
     /// Returns [`TicketError::Unavailable`] if replication is unavailable. The tokens may then
     /// still be valid.
-    pub async fn revoke_by_code(&self, code: &TicketId) -> Result<(), TicketError> {
+    pub async fn revoke_by_code(
+        &self,
+        code: &TicketId,
+        lifetime_ms: u64,
+    ) -> Result<(), TicketError> {
         for kind in [TicketKind::Pgt, TicketKind::Tgt] {
             if let Some((id, _)) = self.derive_from_code(code, kind) {
-                self.end_by_key(id.key(), kind).await?;
+                self.end_by_key(id.key(), kind, lifetime_ms).await?;
             }
         }
         Ok(())

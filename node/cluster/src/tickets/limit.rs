@@ -6,9 +6,8 @@
 //!
 //! All nodes evict the same sessions, because they sort by start time and then by key. Evicting a
 //! session twice is harmless. During a partition each side sees only its own sessions, and the
-//! first check afterward evicts the excess.
-
-use std::ops::ControlFlow;
+//! first check afterward evicts the excess. Sessions from a late restore are evicted before those
+//! that began while they were missing.
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::TicketKey;
@@ -17,7 +16,7 @@ use castor_replication::engine::TicketLiveness;
 use prometheus::{IntCounterVec, Opts, Registry};
 
 use super::session::services_to_notify;
-use super::{Session, SessionLimit, TicketError, Tickets, VisitedServices};
+use super::{Session, TicketError, Tickets, VisitedServices};
 use castor_config::types::SessionLimitPolicy;
 
 /// The limit for one check. The next check evicts the rest.
@@ -78,19 +77,16 @@ impl Tickets {
         {
             return true;
         }
-        let mut live = 0;
-        let flow = self.visit_sessions(principal, false, |session| {
-            live += usize::from(Some(session.key()) != replaces);
-            if live < limit.max_sessions {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        });
-        if flow.is_break() {
+
+        let keys = store.sessions_of(principal);
+        let others = self
+            .find_browser_sessions(&keys)
+            .filter(|session| Some(session.key()) != replaces);
+        let is_full = others.take(limit.max_sessions).count() == limit.max_sessions;
+        if is_full {
             self.record_refusal();
         }
-        flow.is_continue()
+        !is_full
     }
 
     /// Records a refused login in the metrics.
@@ -112,29 +108,25 @@ impl Tickets {
             SessionLimitTrigger::AfterLogin { replaces } => Some(session.key()) != replaces,
             SessionLimitTrigger::BeforeUse => is_past_grace_period(session, now),
         };
-        let SessionLimit {
-            max_sessions,
-            on_excess,
-        } = limit;
+
         // The sessions that may stay come first, and all others exceed the limit.
-        let newest_first = on_excess == SessionLimitPolicy::EndOldest;
-        let mut kept = 0;
-        let mut excess = Vec::new();
-        let _ = self.visit_sessions(principal, newest_first, |session| {
-            if is_counted(&session) {
-                if kept < max_sessions {
-                    kept += 1;
-                } else {
-                    excess.push(session);
-                }
-            }
-            if excess.len() < MAX_EVICTIONS {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        });
-        excess
+        let prefers_newer = |session: &Session| {
+            limit.on_excess == SessionLimitPolicy::EndOldest || session.began_before_restore
+        };
+        let keys = store.sessions_of(principal);
+        let newest_first = self
+            .find_browser_sessions(&keys)
+            .rev()
+            .filter(prefers_newer);
+        let oldest_first = self
+            .find_browser_sessions(&keys)
+            .filter(|session| !prefers_newer(session));
+
+        let counted = newest_first.chain(oldest_first).filter(is_counted);
+        counted
+            .skip(limit.max_sessions)
+            .take(MAX_EVICTIONS)
+            .collect()
     }
 
     /// Ends a session returned by [`Tickets::excess_sessions`]. Returns its visited services and
@@ -157,32 +149,22 @@ impl Tickets {
         Ok(Some((services_to_notify(destroyed), unacknowledged)))
     }
 
-    /// Visits the user's live browser sessions on this node.
-    fn visit_sessions(
+    /// Returns the live browser sessions among these keys.
+    fn find_browser_sessions(
         &self,
-        principal: &str,
-        newest_first: bool,
-        mut visit: impl FnMut(Session) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        let store = self.handle.store();
+        keys: &[TicketKey],
+    ) -> impl DoubleEndedIterator<Item = Session> {
         let now = self.now();
-        let mut keys = store.sessions_of(principal);
-        if newest_first {
-            keys.reverse();
-        }
-        for key in keys {
-            let ticket = store.find(&key);
-            let live = ticket.filter(|ticket| ticket.liveness(now) == TicketLiveness::Live);
-            let session = live.and_then(|t| Session::from_body(t.body, t.last_used));
-            if let Some(session) = session
-                && session.offline.is_none()
-                && !self.is_browser_idle(&session)
-                && !self.is_revoked(&session)
-            {
-                visit(session)?;
-            }
-        }
-        ControlFlow::Continue(())
+        let tickets = keys.iter().filter_map(|key| self.handle.store().find(key));
+
+        tickets
+            .filter(move |ticket| ticket.liveness(now) == TicketLiveness::Live)
+            .filter_map(|ticket| Session::from_body(ticket.body, ticket.last_used))
+            .filter(|session| {
+                session.offline.is_none()
+                    && !self.is_browser_idle(session)
+                    && !self.is_revoked(session)
+            })
     }
 }
 

@@ -17,6 +17,7 @@ mod device;
 mod flag;
 mod grant;
 mod issue;
+mod late_restore;
 mod limit;
 mod logout;
 mod marker;
@@ -40,7 +41,9 @@ use castor_proto::seal::KeyRing;
 use castor_proto::time::{TicketTime, WallMs};
 use castor_replication::driver::{Readiness, ReplicationError, ReplicationHandle, TicketLookup};
 use castor_replication::engine::{Connectivity, CreateTicketError};
+use castor_util::clock;
 use prometheus::Registry;
+use tokio::time::Instant;
 
 use castor_config::LiveConfig;
 use limit::SessionLimitMetrics;
@@ -49,7 +52,7 @@ pub use castor_replication::engine::AcceptorSet;
 pub use consume::{ClaimRequest, ClaimedTicket, ConsumeOutcome, TicketDetails, TicketRejection};
 pub use device::{DeviceDecision, StoredDeviceRequest};
 pub use flag::Flag;
-pub use grant::{GrantId, OFFLINE_ACCESS_FORMAT, OfflineAccess, RefreshOutcome};
+pub use grant::{GrantHint, GrantId, OFFLINE_ACCESS_FORMAT, OfflineAccess, RefreshOutcome};
 pub use limit::SessionLimitTrigger;
 pub use logout::{PendingLogout, VisitedServices, original_session, record_original_session};
 pub use marker::{MARKER_LIFETIME_MS, Marker};
@@ -57,8 +60,8 @@ pub use once::{MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
 pub use policy::{SessionLimit, TicketPolicy};
 pub use proxy::{IssuedPgt, ProxySession};
 pub use revocation::{
-    CLOCK_SKEW_MS, CredentialKind, Intent, LoginStamp, REVOCATION_FEATURE, Revocation,
-    RevocationScan, RevocationSubject, WrittenRevocation,
+    CLOCK_SKEW_MS, CredentialKind, IdpLogoutKind, Intent, LoginStamp, REVOCATION_FEATURE,
+    Revocation, RevocationScan, RevocationSubject, WrittenRevocation,
 };
 pub use session::{
     BROWSER_FIELD, EndedSession, PreviousSession, Session, SessionLookup, SessionStart,
@@ -78,6 +81,9 @@ pub struct Replica {
     handle: ReplicationHandle,
     config: LiveConfig,
     has_met_majority: Arc<AtomicBool>,
+    /// See [`Replica::observe_cluster`].
+    has_settled: Arc<AtomicBool>,
+    started: Instant,
 }
 
 /// The processes that this node reaches and that have all sessions, itself included.
@@ -171,6 +177,8 @@ impl Tickets {
                 handle,
                 config,
                 has_met_majority: Arc::default(),
+                has_settled: Arc::default(),
+                started: clock::timer_now(),
             },
             limit_metrics: SessionLimitMetrics::register(registry)?,
         })

@@ -8,7 +8,7 @@ use castor_proto::ticket::{EncodedAttributes, Payload, St, Tgt, TicketBody, Tick
 use castor_proto::time::TicketTime;
 use castor_replication::driver::{ReplicationError, TicketLookup};
 use castor_replication::engine::{
-    Created, Destroyed, NewReusableTicket, StoredTicket, TicketLiveness,
+    Created, Destroyed, Durability, NewReusableTicket, StoredTicket, TicketLiveness,
 };
 use castor_user::{SessionData, User, UserName};
 
@@ -16,6 +16,9 @@ use super::{LoginStamp, OfflineAccess, RetryMode, TicketError, Tickets, VisitedS
 
 /// The extension field of a session that holds [`SessionStart::browser`].
 pub const BROWSER_FIELD: u16 = 2;
+
+/// The empty extension field that marks [`Session::began_before_restore`].
+const BEFORE_RESTORE_FIELD: u16 = 4;
 
 /// A valid session.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub struct Session {
     pub offline: Option<OfflineAccess>,
     /// What revocations are compared with. Sessions of releases before 0.4 have none.
     pub stamp: Option<LoginStamp>,
+    /// Whether it began while older sessions of its user may have been in a journal.
+    pub(super) began_before_restore: bool,
     key: TicketKey,
 }
 
@@ -55,7 +60,7 @@ pub enum SessionLookup<S = Box<Session>> {
     Idle(S),
     /// The session is known to have ended. Only then may its cookie be removed.
     Ended,
-    /// No reachable node has a live copy, but a missing member may. Keep the cookie.
+    /// No reachable node has a live copy, but a missing member or a journal may. Keep the cookie.
     NotFound,
     /// Nodes that may have it are not responding. Treat the request as having no session, but keep
     /// the cookie.
@@ -126,6 +131,8 @@ pub struct EndedSession {
     pub unacknowledged: usize,
     /// The services to notify. Empty if the session had already been ended.
     pub visited: VisitedServices,
+    /// Whether the end is not safely on disk, while a journal may have the session.
+    pub may_be_undone: bool,
 }
 
 impl Session {
@@ -161,6 +168,7 @@ impl Session {
             idle_ms: body.idle_ms,
             offline: OfflineAccess::from_fields(&body.fields),
             stamp: LoginStamp::from_fields(&body.fields),
+            began_before_restore: body.fields.get(BEFORE_RESTORE_FIELD).is_some(),
             key,
         })
     }
@@ -216,11 +224,23 @@ impl Tickets {
         if !self.handle.is_authentic(id) {
             return SessionLookup::Ended;
         }
-        self.find_session_by_key(id.key()).await
+        self.look_up_session(id.key()).await
     }
 
     /// Looks up the session that a sealed token or another ticket names.
     pub async fn find_session_by_key(&self, key: TicketKey) -> SessionLookup {
+        match self.look_up_session(key).await {
+            // Its key may have been removed while the session was in a journal.
+            SessionLookup::Live(session) | SessionLookup::Idle(session)
+                if !self.handle.is_authentic(&session.id) =>
+            {
+                SessionLookup::Ended
+            }
+            lookup => lookup,
+        }
+    }
+
+    async fn look_up_session(&self, key: TicketKey) -> SessionLookup {
         let now = self.now();
         // A session has no ancestors, so a live copy on this node is conclusive.
         if let Some((ticket, attributes)) = self.handle.store().find_session(&key)
@@ -228,9 +248,15 @@ impl Tickets {
         {
             return self.classify_live(Session::from_stored(key, ticket, attributes));
         }
+
+        // A restore may finish, or become known, while the peers are being asked.
+        let was_restorable = self.may_restore_tickets();
         match self.handle.look_up_key(key).await {
             TicketLookup::Live(ticket) => {
                 self.classify_live(Session::from_body(ticket.body, ticket.last_used))
+            }
+            TicketLookup::Unknown if was_restorable || self.may_restore_tickets() => {
+                SessionLookup::NotFound
             }
             TicketLookup::Unknown
             | TicketLookup::Destroyed
@@ -260,10 +286,11 @@ impl Tickets {
     /// Returns when a ticket was last issued in a session. Unlike [`Session::last_used`], this
     /// ignores token refreshes.
     pub fn last_ticket_time(&self, session: &Session) -> TicketTime {
-        self.handle
-            .store()
-            .last_visit(&session.key())
-            .max(session.created)
+        match self.handle.store().last_visit(&session.key()) {
+            // A restore that corrects a wrong clock moves the last use, but not the start.
+            TicketTime::ZERO => session.last_used.max(session.created),
+            last_visit => last_visit.max(session.created),
+        }
     }
 
     /// Returns a session's user as stored, including factors that have since expired.
@@ -442,8 +469,14 @@ impl Tickets {
             essential: false,
             content: browser.into_bytes(),
         });
+        let before_restore = self.find_outage_end().map(|_| ExtensionField {
+            number: BEFORE_RESTORE_FIELD,
+            essential: false,
+            content: Vec::new(),
+        });
 
-        let fields = Fields::new(browser.into_iter().chain([stamp.to_field()]).collect()).ok()?;
+        let fields = [browser, Some(stamp.to_field()), before_restore];
+        let fields = Fields::new(fields.into_iter().flatten().collect()).ok()?;
         self.handle.store().check_writable(&fields).ok()?;
         Some(fields)
     }
@@ -457,16 +490,25 @@ impl Tickets {
     pub async fn end_session(&self, id: &TicketId) -> Result<EndedSession, TicketError> {
         let lookup = self.handle.look_up(id).await;
         if matches!(lookup, TicketLookup::Destroyed | TicketLookup::Expired) {
+            let confirmed = self.confirm_tombstone(id.key()).await?;
             return Ok(EndedSession {
                 existed: false,
-                unacknowledged: self.confirm_tombstone(id.key()).await?,
+                unacknowledged: confirmed.missing,
+                may_be_undone: self.may_be_undone(&confirmed),
                 visited: VisitedServices::new(),
             });
         }
-        let destroyed = self.handle.destroy(id, DestroyReason::Logout).await?;
+
+        let destroyed = if self.may_be_missing(id.key()) && self.handle.is_authentic(id) {
+            self.log_out_missing(id.key(), Durability::Journaled)
+                .await?
+        } else {
+            self.handle.destroy(id, DestroyReason::Logout).await?
+        };
         Ok(EndedSession {
             existed: matches!(lookup, TicketLookup::Live(_)) && !destroyed.already,
             unacknowledged: destroyed.missing,
+            may_be_undone: self.may_be_undone(&destroyed),
             visited: services_to_notify(destroyed),
         })
     }
@@ -480,6 +522,7 @@ impl Tickets {
         Ok(EndedSession {
             existed: !destroyed.already,
             unacknowledged: destroyed.missing,
+            may_be_undone: self.may_be_undone(&destroyed),
             visited: services_to_notify(destroyed),
         })
     }
@@ -497,6 +540,28 @@ impl Tickets {
         let destroyed = self.handle.destroy(id, DestroyReason::Replaced).await?;
         let unacknowledged = destroyed.missing;
         Ok((services_to_notify(destroyed), unacknowledged))
+    }
+
+    /// Ends the session of a cookie that a login overwrites, if this node lacks that session. It
+    /// could otherwise return after the browser has logged out. Returns the services that the peers
+    /// know of.
+    ///
+    /// # Errors
+    /// See [`Tickets::replace_session`].
+    pub async fn replace_missing_session(
+        &self,
+        id: &TicketId,
+    ) -> Result<VisitedServices, TicketError> {
+        let key = id.key();
+        if !self.may_be_missing(key)
+            || self.handle.store().is_destroyed(&key)
+            || !self.handle.is_authentic(id)
+        {
+            return Ok(VisitedServices::new());
+        }
+
+        let destroyed = self.log_out_missing(key, Durability::Replicated).await?;
+        Ok(services_to_notify(destroyed))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 64] = [
+pub(super) const CODES: [&str; 67] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -105,11 +105,14 @@ pub(super) const CODES: [&str; 64] = [
     // [session journal](../operating/journal.md). It keeps serving, but sessions would not survive a crash of all nodes, and logouts may be
     // reported as partial. Its log has the error. The node tries again at least once a minute.
     "journal-disk",
-    // Only some nodes keep a [session journal](../operating/journal.md). A node without one may take the last logouts, so no journal would
-    // be restored. This is expected only while you change `tickets.snapshot` with a rolling restart.
+    // Only some nodes keep a [session journal](../operating/journal.md). A node without one may take the last logouts, so the sessions would
+    // return only with `castor journal restore`. This is expected only while you change `tickets.snapshot` with a rolling restart.
     //
     // If no node keeps a journal, there is no finding, and the setting is named under `not tested`.
     "journal-partial",
+    // A node has a [session journal](../operating/journal.md#a-bad-disk) that it cannot open, for example because root owns the file. The
+    // finding has the error. The node serves without the journal, leaves it untouched, and restores it as soon as it can open it.
+    "journal-unreadable",
     // The nodes have different key rings and cannot read each other's cookies and forms, so users must log in repeatedly. During a
     // [key rotation](../operating/keys.md#rotating-the-key-ring), this lasts a second. Otherwise run `castor keys export` on one node, put
     // the output in `cluster.keyring_file` on the others, and restart them.
@@ -167,6 +170,12 @@ pub(super) const CODES: [&str; 64] = [
     // [Repair the link](../operating/troubleshooting.md#nodes-do-not-find-each-other). If the node has been retired, remove it from
     // `cluster.seeds` and restart.
     "seed-unreachable",
+    // Sessions and offline tokens in a node's journal cannot be restored, and their users must log in again. The finding says why. It ends
+    // after a day or a restart, or with [`castor journal discard`](../operating/journal.md#discarding-the-journals) on that node.
+    "sessions-lost",
+    // After an outage, sessions and offline tokens are in the journals, but not in the cluster. New logins work. The finding says what is
+    // missing, usually the journal of one node. Follow [After an outage](../operating/journal.md#after-an-outage).
+    "sessions-pending",
     // The listed settings differ between nodes, so sessions and logins behave inconsistently. Set them once
     // [for the whole cluster](../operating/cluster.md#cluster-wide-settings), and remove them from the nodes' files. Some settings belong
     // in the file of every node instead. For example, a node without `mail.server` sends no email.

@@ -101,4 +101,4 @@ done
 check_joined
 say "ready"
 # What an operator should know at once, such as a setting that the other nodes have and this one lacks.
-"$program" status 2>/dev/null | sed -n -E 's/^(degraded:|differs:|seed) /{{ name }}: &/p'
+"$program" status 2>/dev/null | sed -n -E 's/^(degraded:|differs:|sessions pending:|sessions lost:|journal unreadable:|seed) /{{ name }}: &/p'

@@ -76,6 +76,12 @@ impl SqliteDisk {
         last_commit::exists(folder)
     }
 
+    /// Returns whether a node has the store in `folder` open. It changes no file.
+    pub fn is_in_use(folder: &Path) -> bool {
+        let file = File::open(folder.join(format!("{FILE_NAME}.lock")));
+        file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
     /// Sets whether the caller knows that there were documents. An absent database is then
     /// [`StoreGap::Missing`] instead of [`StoreGap::New`], also at later starts.
     #[must_use]

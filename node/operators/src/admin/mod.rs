@@ -24,6 +24,7 @@ pub(crate) mod factors;
 mod federation;
 mod fill;
 pub(crate) mod help_desk;
+mod journal;
 mod key_rotation;
 mod keys;
 pub(crate) mod lookup;
@@ -329,7 +330,7 @@ impl Admin {
             )
             .merge(help_desk_routes())
             .merge(token_routes())
-            .merge(outage::routes())
+            .merge(outage::routes().merge(journal::routes()))
             .route("/admin/v1/mail/test", post(mail::send_test))
             .merge(saml_routes())
             .merge(oidc_routes())

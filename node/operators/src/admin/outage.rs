@@ -1,5 +1,5 @@
-//! Emergency operations on a single node: starting alone, discarding the journals, recovering the
-//! voters, and accepting MFA without a quorum.
+//! Emergency operations on a single node: starting alone, recovering the voters, and accepting MFA
+//! without a quorum.
 
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use serde::Deserialize;
 use super::Admin;
 use super::access::Actor;
 use super::api::{error_response, replication_error};
-use castor_api::journal::DiscardResponse;
 use castor_api::lifecycle::{self, MAX_QUORUM_OVERRIDE, QuorumOverrideStatus};
 use castor_audit::AuditAction;
 use castor_cluster::documents::AcceptedLoss;
@@ -26,7 +25,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
         .route("/admin/v1/start-alone", post(start_alone))
-        .route("/admin/v1/journal/discard", post(discard_journals))
         .route("/admin/v1/voters", get(show_voters))
         .route("/admin/v1/voters/recover", post(recover_voters))
         .route(
@@ -81,26 +79,6 @@ async fn accept_loss(admin: Admin, actor: Actor, loss: AcceptedLoss) {
         let resource = format!("{}: {gap}", admin.replication.node());
         admin.audit_action(&actor, AuditAction::DocumentLossAccepted, resource);
     }
-}
-
-async fn discard_journals(
-    State(admin): State<Admin>,
-    Extension(actor): Extension<Actor>,
-) -> Response {
-    let refusal = match admin.replication.discard_journals().await {
-        Ok(true) => {
-            let node = admin.replication.node().to_string();
-            admin.audit_action(&actor, AuditAction::JournalsDiscarded, node);
-            return Json(DiscardResponse { deferred: false }).into_response();
-        }
-        Ok(false) if admin.config.load().tickets.has_journal() => {
-            "nothing was discarded, because the cluster is already loading or serving sessions. To \
-             end all sessions, run `castor sessions end --older-than 0` on a ready node"
-        }
-        Ok(false) => "this node keeps no journal, because tickets.snapshot is not `journal`",
-        Err(error) => return replication_error(error),
-    };
-    error_response(StatusCode::CONFLICT, refusal)
 }
 
 async fn show_voters(State(admin): State<Admin>) -> Response {

@@ -214,7 +214,7 @@ async fn end(request: SignedInRequest) -> Response {
         .sessions
         .iter()
         .map(|session| session.notified_services.len());
-    let key = match (ended.failure(), ended.sessions.len()) {
+    let key = match (ended.describe_shortfall(), ended.sessions.len()) {
         (Some(why), _) => {
             tracing::warn!(why, "the console could not end all sessions");
             "sessions_partly"

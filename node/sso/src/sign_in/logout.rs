@@ -155,6 +155,7 @@ pub async fn end_session(
     };
     let mut outcome = LogoutOutcome {
         had_session: ended.existed,
+        may_be_undone: ended.may_be_undone,
         partial,
         has_undelivered: browser.has_undelivered,
         confirmation: browser.confirmation,

@@ -14,6 +14,8 @@ pub struct LogoutOutcome {
     pub(super) had_session: bool,
     /// Whether the end of the session has not reached all nodes.
     pub(crate) partial: bool,
+    /// Whether it is not safely on disk, while a journal may have the session.
+    pub may_be_undone: bool,
     /// Whether some services cannot be notified.
     pub has_undelivered: bool,
     pub(crate) confirmation: LogoutConfirmation,

@@ -251,7 +251,7 @@ async fn write_that_a_crash_of_all_nodes_interrupts_is_revoked_before_they_serve
         () = wait_until("the write is sent", || client.count_writes() == 1) => {}
     }
 
-    cluster.crash_last_node().await;
+    cluster.crash_last_node();
     cluster.add_node(&[]).await;
     cluster.wait_until_formed().await;
 
@@ -279,7 +279,7 @@ async fn revocation_on_a_cut_off_node_outlasts_its_restart() {
     let answer = end_user_sessions(&cluster.nodes[2], "casuser").await;
     assert_eq!(answer["ended"], 0, "{answer}");
 
-    cluster.crash_last_node().await;
+    cluster.crash_last_node();
     cluster.add_node(&[]).await;
     cluster.wait_until_formed().await;
 

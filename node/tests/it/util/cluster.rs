@@ -8,7 +8,6 @@ use castor_authn::Authenticator;
 use castor_authn::password::{self, Argon2Cost};
 use castor_cluster::documents::{DocumentChange, Precondition};
 use castor_documents::DocumentId;
-use castor_journal::JournalFolder;
 use castor_node::app::host::ReplicationStart;
 use castor_proto::message::Phase;
 use castor_replication::driver::memory::MemoryNet;
@@ -153,6 +152,7 @@ impl TestCluster {
             .files
             .load_node_config(&name, &config, overrides.collect());
 
+        unlock_state_folder(inputs.loaded.config.node.state_folder.clone()).await;
         let app = common::start_node(inputs, self.replication_starter()).await;
         if !self.options.authenticators.is_empty() {
             let handlers = app.routers().sso.authn.handlers();
@@ -241,14 +241,9 @@ impl TestCluster {
     }
 
     /// Ends the last node without a drain. [`Self::add_node`] starts it again.
-    pub(crate) async fn crash_last_node(&mut self) {
+    pub(crate) fn crash_last_node(&mut self) {
         let node = self.nodes.pop().unwrap();
-        let folder = node.sso.config.load().node.state_folder.clone();
         self.net.leave(&node.member);
-        drop(node);
-
-        let is_unlocked = || JournalFolder::lock(&folder).is_ok();
-        wait_until("the journal's thread has ended", is_unlocked).await;
     }
 
     /// Kills all nodes but the first, in a cluster with [`THREE_VOTERS`].
@@ -303,6 +298,20 @@ pub(crate) async fn eventually<T>(
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     panic!("timed out waiting for: {description}");
+}
+
+/// Releases the locks that an earlier node has left, as the end of its process would.
+async fn unlock_state_folder(folder: std::path::PathBuf) {
+    let Ok(handle) = std::fs::File::open(&folder) else {
+        return;
+    };
+
+    // This blocks, because a paused clock would not wait for the journal's thread.
+    let locked = tokio::task::spawn_blocking(move || handle.lock());
+    locked.await.unwrap().unwrap();
+
+    // The node's components refer to each other, so its document store is never dropped.
+    let _ = std::fs::remove_file(folder.join("documents.lock"));
 }
 
 /// Returns the content of the users file.

@@ -1,4 +1,4 @@
-//! Tests a node whose state folder is on a full or frozen file system.
+//! Tests a node whose state folder is full, frozen, read-only, or in use by another process.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use super::fixture::{APP, JournalCluster, Logout};
+use super::late_restores::wait_until_restored;
 use super::oauth::MOBILE;
 use crate::support::client::{UserAgent, encode, validate_url};
 use crate::support::program::free_ports;
@@ -45,7 +46,7 @@ fn bad_disk_costs_only_persistence() {
     let filler = folder.join("filler");
     fill_disk(&filler);
     let came_full = check_degraded_service(&cluster, &left_full);
-    fs::remove_dir_all(filler).expect("free the space");
+    fs::remove_file(filler).expect("free the space");
     cluster.wait_for_metric(NODE, "castor_degraded", 0.0);
     cluster.wait_until_written(0..3);
 
@@ -79,6 +80,102 @@ fn logout_on_full_disk_is_not_undone() {
 
     assert!(!cluster.is_logged_in(&browser));
     assert!(cluster.is_logged_in(&cluster.log_in(0, "bob")));
+}
+
+#[test]
+fn journal_outlasts_a_start_on_a_full_or_read_only_disk() {
+    let mut cluster = JournalCluster::start(1, &[]);
+    let [active, ended] = ["ann", "bob"].map(|user| cluster.log_in(0, user));
+    cluster.demo.stop(0);
+    let mut disk = SmallDisk::mount(&cluster.state_folder(0));
+
+    let filler = cluster.state_folder(0).join("filler");
+    fill_disk(&filler);
+    for _ in 0..2 {
+        cluster.start_nodes(0..1);
+        wait_until_restored(&cluster, 0..1, &active);
+        cluster.wait_for_metric(0, "castor_journal_disk_faulty", 1.0);
+        cluster.crash(0..1);
+    }
+    fs::remove_file(filler).expect("free the space");
+
+    disk.run("ro");
+    cluster.start_nodes(0..1);
+    cluster.wait_for_status(0, "Make the file system writable");
+    let output = cluster.demo.admin(0, &["sessions", "end", "--user", "bob"]);
+    assert!(!output.status.success(), "{output:?}");
+
+    disk.run("rw");
+    wait_until_restored(&cluster, 0..1, &active);
+    cluster.crash_when_written();
+    cluster.start_nodes(0..1);
+    assert!(cluster.is_logged_in(&active));
+    assert!(!cluster.is_logged_in(&ended));
+}
+
+#[test]
+fn journal_that_is_locked_or_from_a_later_release_is_untouched() {
+    let mut cluster = JournalCluster::start(1, &[]);
+    let browser = cluster.log_in(0, "ann");
+    let folder = cluster.state_folder(0);
+    let read_files = || ["journal", "journal-wal"].map(|name| fs::read(folder.join(name)).ok());
+    cluster.crash_when_written();
+
+    let client = connect(&folder);
+    client
+        .execute_batch("SELECT * FROM manifest")
+        .expect("read the journal");
+    cluster.start_nodes(0..1);
+    cluster.wait_for_status(0, "Close the program");
+    let newcomer = cluster.log_in(0, "bob");
+    drop(client);
+    wait_until_restored(&cluster, 0..1, &browser);
+    assert!(cluster.is_logged_in(&newcomer));
+
+    cluster.crash_when_written();
+    set_format_version(&folder, 2);
+    let before = read_files();
+    cluster.start_nodes(0..1);
+    cluster.wait_for_status(0, "Install the release that wrote it");
+    cluster.demo.stop(0);
+    assert!(read_files() == before, "a file has changed");
+
+    set_format_version(&folder, 1);
+    cluster.start_nodes(0..1);
+    assert!(cluster.is_logged_in(&browser));
+}
+
+#[test]
+fn second_process_on_a_state_folder_exits() {
+    let mut cluster = JournalCluster::start(1, &[]);
+    let browser = cluster.log_in(0, "ann");
+    let assert_refused = |cluster: &JournalCluster, setting: &str| {
+        let output = cluster.demo.admin(0, &["serve", "--set", setting]);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(message.contains("another process uses"), "{message}");
+    };
+
+    // Without a journal, it would delete that of the first process.
+    assert_refused(&cluster, "tickets.snapshot=journal");
+    assert_refused(&cluster, "tickets.snapshot=off");
+    cluster.crash_when_written();
+    cluster.start_nodes(0..1);
+    assert!(cluster.is_logged_in(&browser));
+
+    cluster.crash(0..1);
+    cluster.configure(0, "tickets.snapshot", "off");
+    cluster.start_nodes(0..1);
+    assert_refused(&cluster, "tickets.snapshot=journal");
+}
+
+fn connect(folder: &Path) -> rusqlite::Connection {
+    rusqlite::Connection::open(folder.join("journal")).expect("open the journal")
+}
+
+fn set_format_version(folder: &Path, version: u32) {
+    let updated = connect(folder).pragma_update(None, "user_version", version);
+    updated.expect("set the version");
 }
 
 /// Logs one user out and another in, whose browser it returns.
@@ -116,14 +213,9 @@ fn count_disk_waits(cluster: &JournalCluster, browser: &mut UserAgent) -> f64 {
     count() - before
 }
 
-/// Keeps the disk full until the folder `filler` is removed. Otherwise the node would recover in the space of
-/// the journal that it deletes.
+/// Keeps the disk full until the file `filler` is removed.
 fn fill_disk(filler: &Path) {
-    fs::create_dir(filler).expect("create a folder");
-    for name in ["journal", "journal-wal"] {
-        fs::hard_link(filler.with_file_name(name), filler.join(name)).expect("link a file");
-    }
-    let mut file = File::create(filler.join("zeros")).expect("create a file");
+    let mut file = File::create(filler).expect("create a file");
     let error = (0..1 << 16).find_map(|_| file.write_all(&[0; 1024]).err());
     assert_eq!(
         error.map(|error| error.kind()),

@@ -4,7 +4,9 @@
 
 mod disks;
 mod fixture;
+mod late_restores;
 mod oauth;
+mod pending;
 mod restarts;
 mod revocations;
 mod sessions;

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::fixture::JournalCluster;
 use crate::support::client::{UserAgent, encode};
+use crate::support::demo::READY_TIMEOUT;
 use crate::support::response::BufferedResponse;
+use crate::support::wait;
 
 pub(super) const MOBILE: OAuthClient = OAuthClient {
     id: 2,
@@ -30,11 +32,13 @@ pub(super) struct OAuthClient {
     grant_types: &'static [&'static str],
 }
 
-#[derive(Debug, serde::Deserialize)]
+#[derive(Clone, Debug, serde::Deserialize)]
 pub(super) struct Tokens {
     pub(super) access_token: String,
     #[serde(default)]
     pub(super) refresh_token: String,
+    #[serde(default)]
+    pub(super) id_token: String,
 }
 
 impl OAuthClient {
@@ -121,8 +125,21 @@ impl OAuthClient {
         self.request_tokens(cluster, &fields)
     }
 
+    /// Returns whether the client is told to try its refresh token again later.
+    pub(super) fn must_retry(&self, cluster: &JournalCluster, tokens: &Tokens) -> bool {
+        let fields = [
+            ("grant_type", "refresh_token"),
+            ("refresh_token", &tokens.refresh_token),
+        ];
+        is_temporary_error(&self.post(cluster, "token", &fields))
+    }
+
+    /// Retries as a client would, because a slow disk may delay the confirmation.
     pub(super) fn revoke(&self, cluster: &JournalCluster, token: &str) {
-        let response = self.post(cluster, "revoke", &[("token", token)]);
+        let response = wait::until("the revocation is answered", READY_TIMEOUT, || {
+            let response = self.post(cluster, "revoke", &[("token", token)]);
+            (!is_temporary_error(&response)).then_some(response)
+        });
         assert_eq!(response.status, 200, "{}", response.body);
     }
 
@@ -152,7 +169,7 @@ impl OAuthClient {
     }
 
     /// Posts to the last node, while browsers use the first.
-    fn post(
+    pub(super) fn post(
         &self,
         cluster: &JournalCluster,
         endpoint: &str,
@@ -176,4 +193,10 @@ impl OAuthClient {
     fn redirect_uri(&self) -> String {
         format!("http://127.0.0.1:8001/{}", self.name)
     }
+}
+
+pub(super) fn is_temporary_error(response: &BufferedResponse) -> bool {
+    response.status == 503
+        && response.body.contains("temporarily_unavailable")
+        && !response.header("retry-after").is_empty()
 }

@@ -3,12 +3,13 @@
 use std::fs;
 
 use super::fixture::JournalCluster;
+use super::late_restores::wait_until_restored;
 use crate::support::client::UserAgent;
 use crate::support::demo::READY_TIMEOUT;
 use crate::support::wait;
 
 /// A stopping node waits for its service tickets, and a starting one for its seeds.
-const SHORT_WAITS: [&str; 2] = ["tickets.st.life=1s", "cluster.bootstrap_wait=1s"];
+pub(super) const SHORT_WAITS: [&str; 2] = ["tickets.st.life=1s", "cluster.bootstrap_wait=1s"];
 
 #[test]
 fn single_node_restores_its_journal_unless_outdated_or_damaged() {
@@ -39,12 +40,9 @@ fn single_node_restores_its_journal_unless_outdated_or_damaged() {
     log.set_len(length).expect("truncate the log");
     cluster.start_nodes(0..1);
     assert!(!cluster.is_logged_in(&logged_out));
-    assert!(
-        cluster
-            .demo
-            .log()
-            .contains("the journal on this node's disk is not usable")
-    );
+    cluster.wait_for_status(0, "\nsessions pending: ");
+    cluster.run(0, &["journal", "discard", "--yes"]);
+    assert!(!cluster.is_logged_in(&logged_out));
     check_new_session_survives(&mut cluster);
 }
 
@@ -112,37 +110,18 @@ fn restore_needs_journal_of_last_survivor() {
     log_out_at_last_survivor(&mut cluster, &second);
     (0..2).for_each(|node| cluster.configure(node, "tickets.snapshot_wait", "2s"));
     cluster.start_nodes(0..2);
-    assert!(
-        cluster
-            .demo
-            .log()
-            .contains("the journal of node3 is missing")
-    );
+    cluster.wait_for_status(0, "the journal of node3 is missing");
+    assert!(!cluster.is_logged_in_at(0, &second));
     let newcomer = cluster.log_in(0, "dan");
-    // Its journal is outdated now, because the others may have taken logouts.
     cluster.start_nodes(2..3);
+    wait_until_restored(&cluster, 0..3, &active);
     assert!(!cluster.is_logged_in(&second));
-    assert!(!cluster.is_logged_in(&active));
     assert!(cluster.is_logged_in(&newcomer));
 }
 
 #[test]
-fn one_damaged_disabled_or_discarded_journal_prevents_restore() {
+fn disabled_or_discarded_journal_prevents_restore() {
     let mut cluster = JournalCluster::start(3, &[]);
-    let browser = cluster.log_in(0, "ann");
-    cluster.crash_when_written();
-    for name in ["journal", "journal-wal"] {
-        fs::write(cluster.state_folder(1).join(name), [0x55; 8192]).expect("overwrite a file");
-    }
-    cluster.start_nodes(0..3);
-    assert!(!cluster.is_logged_in(&browser));
-    assert!(
-        cluster
-            .demo
-            .log()
-            .contains("the journal of node2 is missing")
-    );
-
     let browser = cluster.log_in(0, "bob");
     cluster.crash(2..3);
     cluster.configure(2, "tickets.snapshot", "off");
@@ -153,15 +132,16 @@ fn one_damaged_disabled_or_discarded_journal_prevents_restore() {
     cluster.crash(0..3);
     cluster.configure(2, "tickets.snapshot", "journal");
     cluster.start_nodes(0..3);
+    cluster.wait_for_status(2, "\nsessions pending: ");
     assert!(!cluster.is_logged_in(&browser));
 
-    let browser = cluster.log_in(0, "cat");
-    let refused = cluster.demo.admin(0, &["journal", "discard", "--yes"]);
-    assert_eq!(
-        refused.status.code(),
-        Some(1),
-        "the nodes serve: {refused:?}"
-    );
+    // This node holds none of the pending sessions, so the order must reach its peers.
+    let current = cluster.log_in(0, "cat");
+    cluster.run(2, &["journal", "discard", "--yes"]);
+    (0..3).for_each(|node| cluster.wait_for_metric(node, "castor_journal_restore_pending", 0.0));
+    assert!(!cluster.is_logged_in(&browser));
+    assert!(cluster.is_logged_in(&current));
+
     // The others outlive the first node, so they could restore without its journal.
     cluster.crash(0..1);
     (1..3).for_each(|node| cluster.wait_for_status(node, "dead"));
@@ -169,8 +149,10 @@ fn one_damaged_disabled_or_discarded_journal_prevents_restore() {
     cluster.crash(1..3);
     cluster.run(0, &["journal", "discard", "--yes"]);
     cluster.start_nodes(0..3);
-    assert!(!cluster.is_logged_in(&browser));
+    assert!(!cluster.is_logged_in(&current));
     check_new_session_survives(&mut cluster);
+    assert!(!cluster.is_logged_in(&current));
+    assert!(!cluster.is_logged_in(&browser));
 }
 
 #[track_caller]

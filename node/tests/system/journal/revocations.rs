@@ -6,7 +6,9 @@ use std::process::Command;
 use serde_json::json;
 
 use super::fixture::{APP, JournalCluster, Logout, PASSWORD_HASH, wait_for_logout_request};
+use super::late_restores::wait_until_restored;
 use super::oauth::{MOBILE, WEB};
+use super::pending::{block_journal, unblock_journal};
 use crate::support::client::validate_url;
 use crate::support::database::{self, TestDatabase};
 use crate::support::demo::READY_TIMEOUT;
@@ -181,7 +183,8 @@ fn account_source_is_checked_right_after_restore() {
     let database = TestDatabase::postgres(&format!(
         "CREATE TABLE account (username text, password text, disabled bool);\n\
          INSERT INTO account VALUES ('stays', '{PASSWORD_HASH}', false), \
-         ('off', '{PASSWORD_HASH}', false), ('gone', '{PASSWORD_HASH}', false);\n\
+         ('off', '{PASSWORD_HASH}', false), ('gone', '{PASSWORD_HASH}', false), \
+         ('late', '{PASSWORD_HASH}', false);\n\
          GRANT ALL ON account TO {};\n",
         database::USER
     ));
@@ -198,28 +201,45 @@ fn account_source_is_checked_right_after_restore() {
         database.password_file().display()
     );
     let mut cluster = JournalCluster::start(1, &[&source]);
-    let [active, disabled, removed] = ["stays", "off", "gone"].map(|user| cluster.log_in(0, user));
+    let [active, disabled, removed, restored_late] =
+        ["stays", "off", "gone", "late"].map(|user| cluster.log_in(0, user));
+    let execute = |statement: &str| {
+        let output = Command::new("psql")
+            .args([&url, "-c", statement])
+            .env("PGPASSWORD", database::PASSWORD)
+            .output()
+            .expect("run psql");
+        assert!(output.status.success(), "{output:?}");
+    };
 
     cluster.crash_when_written();
-    let output = Command::new("psql")
-        .args([&url, "-c", "DELETE FROM account WHERE username = 'gone'"])
-        .args([
-            "-c",
-            "UPDATE account SET disabled = true WHERE username = 'off'",
-        ])
-        .env("PGPASSWORD", database::PASSWORD)
-        .output()
-        .expect("run psql");
-    assert!(output.status.success(), "{output:?}");
+    execute("DELETE FROM account WHERE username = 'gone'");
+    execute("UPDATE account SET disabled = true WHERE username = 'off'");
     cluster.start_nodes(0..1);
 
     wait::until("the sessions have ended", READY_TIMEOUT, || {
         (!cluster.is_logged_in(&disabled) && !cluster.is_logged_in(&removed)).then_some(())
     });
-    assert!(cluster.is_logged_in(&active));
+    assert!(cluster.is_logged_in(&active) && cluster.is_logged_in(&restored_late));
+
+    cluster.crash_when_written();
+    execute("UPDATE account SET disabled = true WHERE username = 'late'");
+    block_journal(&cluster);
+    cluster.start_nodes(0..1);
+    unblock_journal(&cluster);
+    wait_until_restored(&cluster, 0..1, &active);
+
+    wait::until("the late session has ended", READY_TIMEOUT, || {
+        (!cluster.is_logged_in(&restored_late)).then_some(())
+    });
 }
 
-fn set_user_field(cluster: &JournalCluster, name: &str, field: &str, value: toml::Value) {
+pub(super) fn set_user_field(
+    cluster: &JournalCluster,
+    name: &str,
+    field: &str,
+    value: toml::Value,
+) {
     let path = cluster.demo.folder().join("users.toml");
     let text = fs::read_to_string(&path).expect("read the users");
     let mut file: toml::Table = text.parse().expect("TOML");

@@ -178,7 +178,11 @@ impl SamlUpstream {
                 )
             });
         let response = encoded_response.transpose()?;
-        Ok(UpstreamLogout { aliases, response })
+        Ok(UpstreamLogout {
+            aliases,
+            is_signed: true,
+            response,
+        })
     }
 }
 

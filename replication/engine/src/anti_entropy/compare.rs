@@ -42,6 +42,8 @@ pub(crate) struct CompareOp {
     /// The peer's positions in the streams of lost members. Set if the comparison only catches up
     /// on these streams (rule 27).
     peer_positions: Option<LostPositions>,
+    /// The version of the peer's archive, if a late restore waits for this comparison.
+    archive_version: Option<u64>,
 }
 
 impl CompareOp {
@@ -56,6 +58,7 @@ impl CompareOp {
             outbound_gap: None,
             inbound_gaps: 0,
             peer_positions: None,
+            archive_version: None,
         }
     }
 
@@ -157,9 +160,11 @@ impl Engine {
             peer.repair_due = false;
             peer.outbound.gap.map(|gap| gap.number)
         });
-        // After a gap or during the bootstrap, entries may be missing from any bucket, so none is
-        // skipped. With clock skew, some tickets are sent that the receiver rejects as expired.
-        let exhaustive = gap.is_some() || !self.bootstrap.is_done();
+        // After a gap or during a bootstrap or restore, entries may be missing from any bucket, so
+        // none is skipped. With clock skew, some tickets are sent that the receiver rejects as
+        // expired.
+        let archive_version = self.awaited_archive_version(peer);
+        let exhaustive = gap.is_some() || !self.bootstrap.is_done() || archive_version.is_some();
         let first_bucket = if exhaustive {
             self.hash_tree().cutoff().bucket()
         } else {
@@ -167,6 +172,7 @@ impl Engine {
         };
         let mut op = CompareOp::new(Descent::new(peer.clone(), first_bucket, exhaustive));
         op.outbound_gap = gap;
+        op.archive_version = archive_version;
         op.inbound_gaps = self
             .peers
             .by_member(peer)
@@ -353,6 +359,9 @@ impl Engine {
                 self.on_revocations_merged(&peer);
                 self.on_compared(&peer);
             }
+        }
+        if let Some(version) = op.archive_version {
+            self.on_archive_compared(&peer, version);
         }
         self.repair_if_due(&peer);
     }

@@ -74,7 +74,13 @@ impl Engine {
         if 2 * reached <= self.config.expected_nodes {
             return Some(StartBlocked::NoMajority);
         }
-        (self.is_missing_expected_nodes() && waited < UNREACHED_WAIT)
+        // With journals, the sessions of an unreached node can still join later.
+        let patience = if self.has_journals_to_restore() {
+            UNREACHED_WAIT.min(self.config.majority_restore_wait)
+        } else {
+            UNREACHED_WAIT
+        };
+        (self.is_missing_expected_nodes() && waited < patience)
             .then_some(StartBlocked::UnreachedNodes)
     }
 

@@ -28,11 +28,20 @@ impl Engine {
             journal.report = Some(report);
             journal.received_at = self.now.mono;
         }
+        let peer_is_opening =
+            journal.stage() == Some(RestoreStage::Opening) && !peer.outbound.has_subscribed;
+
         // The peer's ticket time has jumped. With the old offset, its host's clock would be misread.
         if let Some(time) = journal.ticket_time().filter(|_| !had_time) {
             self.clock
                 .record_offset(&from.node, time, false, peer.srtt, self.now);
             self.check_clocks();
+        }
+
+        // It subscribes only after a write, and no login may wait for that.
+        if peer_is_opening && let Some(peer) = self.peers.by_member_mut(from) {
+            peer.lagging = true;
+            self.release_waits(from);
         }
         self.finish_journal_waits();
         self.recheck_bootstrap();
@@ -41,8 +50,9 @@ impl Engine {
     pub(super) fn send_journal_reports(&mut self) {
         let health = self.journal_health();
         let is_due = |peer: &&Peer| {
-            let are_active =
-                self.journal.is_active() && peer.journal.stage() == Some(RestoreStage::Active);
+            let are_active = self.journal.is_active()
+                && peer.journal.stage() == Some(RestoreStage::Active)
+                && !self.journal.shutdown.is_announced();
             let interval = if are_active {
                 ACTIVE_INTERVAL
             } else {
@@ -79,6 +89,7 @@ impl Engine {
             offer,
         };
         self.send(to, PeerMessage::Journal(Box::new(report)));
+        self.send_archive_report(to);
     }
 
     fn summarize_report(&self, to: &Member, health: JournalHealth) -> ReportSummary {
@@ -86,6 +97,7 @@ impl Engine {
             stage: self.journal.restore.stage,
             health,
             is_confirming: self.journal_depends_on(to),
+            archive_version: self.journal.archive.report.version,
         }
     }
 }

@@ -33,6 +33,8 @@ struct WaitingRevocation {
 struct WaitingSync {
     command_id: u64,
     write: u64,
+    /// The number of failures before the command. Another one ends it.
+    failures: u64,
     roster_deadline: Micros,
 }
 
@@ -67,7 +69,7 @@ impl Engine {
         peers: &[Member],
     ) -> Option<DurabilityCondition> {
         self.config.has_journal.then(|| DurabilityCondition {
-            write: self.start_sync(Some(key)),
+            write: self.start_sync(key),
             seq,
             peers: peers.to_vec(),
             deadline: self.now.mono + self.config.ack_timeout,
@@ -89,18 +91,21 @@ impl Engine {
         self.try_finish_revocation(revocation, self.journal_health().is_faulty());
     }
 
+    /// Tries a failed disk once more. An operator may have repaired it just before the restart.
     pub(crate) fn sync_journal(&mut self, command_id: u64) {
-        match self.start_sync(None) {
-            Some(write) => {
-                let syncs = &mut self.journal.waits.syncs;
-                syncs.push(WaitingSync {
-                    command_id,
-                    write,
-                    roster_deadline: self.now.mono + ROSTER_WAIT,
-                });
-            }
-            None => self.reply(command_id, Reply::Journal { succeeded: false }),
+        if !self.journal.is_active() {
+            return self.reply(command_id, Reply::Journal { succeeded: false });
         }
+
+        let writer = &mut self.journal.writer;
+        writer.retry_now();
+        self.journal.waits.syncs.push(WaitingSync {
+            command_id,
+            write: writer.request_sync(None),
+            failures: writer.failures,
+            roster_deadline: self.now.mono + ROSTER_WAIT,
+        });
+        self.poll_journal();
     }
 
     pub(crate) fn count_journal_waits(&self) -> usize {
@@ -122,10 +127,17 @@ impl Engine {
         }
         for sync in waits.syncs {
             let writer = &self.journal.writer;
-            let succeeded =
-                writer.finished_writes >= sync.write && writer.complete_contents().is_some();
-            let may_exit = self.are_rosters_settled() || self.now.mono >= sync.roster_deadline;
-            if (succeeded && may_exit) || is_faulty {
+            let succeeded = writer.is_synced(sync.write);
+            let has_failed =
+                writer.failures > sync.failures || writer.stalled_for(self.now.mono).is_some();
+            let is_settled = if self.journal.shutdown.is_announced() {
+                self.is_shutdown_marked()
+            } else {
+                self.are_rosters_settled()
+            };
+
+            let may_exit = is_settled || self.now.mono >= sync.roster_deadline;
+            if (succeeded && may_exit) || has_failed {
                 self.reply(sync.command_id, Reply::Journal { succeeded });
             } else {
                 self.journal.waits.syncs.push(sync);
@@ -134,8 +146,8 @@ impl Engine {
     }
 
     /// Returns whether neither this journal nor a peer's depends on a process that has stopped. That
-    /// node may have restarted and discarded its journal.
-    fn are_rosters_settled(&self) -> bool {
+    /// node may never return.
+    pub(super) fn are_rosters_settled(&self) -> bool {
         let is_settled = |peer: &Peer| {
             self.reaches(peer)
                 && (peer.journal.stage() != Some(RestoreStage::Active)
@@ -147,13 +159,15 @@ impl Engine {
     }
 
     /// Returns the number of the write that will have the current store, unless none is expected.
-    fn start_sync(&mut self, key: Option<TicketKey>) -> Option<u64> {
+    fn start_sync(&mut self, key: TicketKey) -> Option<u64> {
         if !self.journal.is_active() || self.journal_health().is_faulty() {
             return None;
         }
-        let write = self.journal.writer.request_sync(key);
+        let write = self.journal.writer.request_sync(Some(key));
         self.write_journal();
-        Some(write)
+
+        // The peers may be restored without this journal (rule J13).
+        (!self.journal.shutdown.is_announced()).then_some(write)
     }
 
     fn try_finish_revocation(&mut self, mut revocation: WaitingRevocation, is_faulty: bool) {

@@ -5,6 +5,7 @@ use std::fmt;
 use castor_proto::ids::NodeName;
 use castor_proto::journal::JournalHealth;
 
+use super::archive::status::LateRestoreStatus;
 use crate::Engine;
 use crate::config::Micros;
 
@@ -23,6 +24,10 @@ pub struct JournalStatus {
     pub peers_not_current: Vec<NodeName>,
     /// The progress or result of the restore. `None` if the node had nothing to restore.
     pub restore: Option<RestoreStatus>,
+    /// The sessions that are set aside.
+    pub late_restore: LateRestoreStatus,
+    /// Why the journal cannot be opened, and what to do.
+    pub open_error: Option<String>,
 }
 
 impl JournalStatus {
@@ -57,7 +62,7 @@ pub enum RestoreStatus {
         /// False if a disk error ended the restore early.
         is_complete: bool,
     },
-    /// The node does not restore its journal. A peer may still have the sessions.
+    /// The node starts without its journal's sessions. They are set aside, unless discarded.
     Skipped(SkipReason),
 }
 
@@ -72,23 +77,23 @@ pub enum ClockProblem {
     Ahead,
 }
 
-/// Why a journal is not restored.
+/// Why a journal is not restored at the start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
     /// The usual case when one node restarts (rule J6).
     #[error("a peer is serving")]
     PeerIsServing,
     /// The set is not closed (rule J4).
-    #[error("the journal of {} is missing, and may have later logouts", list(.0))]
+    #[error("it needed the journal of {}", list(.0))]
     MissingJournals(Vec<NodeName>),
     /// The journal is outdated (rule J9).
-    #[error("{0} has served since it was written")]
+    #[error("{0} had served since it was written")]
     Superseded(NodeName),
     /// The downtime is unknown.
-    #[error(transparent)]
+    #[error("the clocks did not tell how long the cluster was down")]
     Clock(ClockProblem),
     /// The disk has failed.
-    #[error("it cannot be read")]
+    #[error("it could not be read or written")]
     Unreadable,
     /// An operator has discarded it.
     #[error("an operator has discarded it")]
@@ -129,7 +134,12 @@ impl fmt::Display for RestoreStatus {
                     "restored {tickets} ticket{plural} from {part}the journal"
                 )
             }
-            Self::Skipped(reason) => write!(f, "this node's journal was not restored: {reason}"),
+            Self::Skipped(reason @ (SkipReason::PeerIsServing | SkipReason::Discarded)) => {
+                write!(f, "this node's journal was not restored: {reason}")
+            }
+            Self::Skipped(reason) => {
+                write!(f, "this node's journal was set aside: {reason}")
+            }
         }
     }
 }
@@ -146,6 +156,8 @@ impl Engine {
             peers_without_journal: Vec::new(),
             peers_not_current: Vec::new(),
             restore: self.journal.restore.status.clone(),
+            late_restore: self.journal.archive.status.clone(),
+            open_error: writer.open_error.clone(),
         };
         for peer in self.peers.iter().filter(|peer| self.may_be_running(peer)) {
             let node = peer.member.node.clone();

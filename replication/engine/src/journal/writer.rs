@@ -1,7 +1,8 @@
-//! Decides when to write the journal, and with which header (rules J1, J2, J5, J7 and J10).
+//! Decides when to write the journal, and with which header (rules J1, J2, J5 and J7).
 
 use std::collections::BTreeSet;
 
+use castor_proto::archive::JournalArchive;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::journal::{
     JournalContents, JournalHeader, JournalHealth, MAX_NEVER_SERVED, MAX_ROSTER, RestoreStage,
@@ -10,8 +11,8 @@ use castor_proto::limits::MAX_MEMBERS;
 use castor_proto::ticket::TicketKey;
 use castor_proto::time::TicketTime;
 
-use super::io::{JournalRequest, JournalSection, WriteOutcome, WriteScope};
-use super::salvage::Salvage;
+use super::archive::list::ArchiveList;
+use super::io::{JournalRequest, JournalSection, StoredJournal, WriteOutcome, WriteScope};
 use crate::config::{DelayBounds, MS, Micros};
 use crate::membership::peers::Peer;
 use crate::store::keymap::KeyMap;
@@ -87,10 +88,12 @@ enum StoredEntries {
 struct PendingIo {
     stalled_at: Micros,
     write: Option<PendingWrite>,
+    is_archive_read: bool,
 }
 
 struct PendingWrite {
     header: JournalHeader,
+    archive: JournalArchive,
     has_entries: bool,
     oldest_change: Option<Micros>,
 }
@@ -104,11 +107,18 @@ pub(super) struct JournalWriter {
     /// Whether revocations may have been lost from the disk. The journal is then not loadable until
     /// a rewrite has finished.
     is_invalid: bool,
-    /// The predecessor's header, with its contents for as long as they are kept.
+    /// Nothing is written before the journal has been opened, because that would replace it.
+    pub(super) is_open: bool,
+    pub(super) open_error: Option<String>,
+    /// Whether an operator has given up the journal that cannot be opened.
+    pub(super) may_delete: bool,
+    /// The predecessor's header, with its contents until they are restored or set aside.
     pub(super) inherited: JournalHeader,
-    pub(super) salvage: Salvage,
-    /// The header of the last successful write.
+    /// The archive for the next write.
+    pub(super) archive: ArchiveList,
+    /// The header and the archive of the last successful write.
     stored: Option<JournalHeader>,
+    pub(super) stored_archive: JournalArchive,
     /// Valid whether or not the pending write reaches the disk.
     disk_roster: DiskRoster,
     /// The roster for the next write.
@@ -124,27 +134,48 @@ pub(super) struct JournalWriter {
     /// The current retry delay, from a failure until the journal is whole again.
     retry_delay: Option<Micros>,
     retry_at: Micros,
+    pub(super) failures: u64,
     pub(super) bytes: u64,
 }
 
 impl JournalWriter {
-    pub(super) fn open(&mut self, now: Micros) -> JournalRequest {
+    pub(super) fn open_first(&mut self, now: Micros) -> JournalRequest {
         self.entries = StoredEntries::Complete;
-        self.start_io(None, now + STALL_TIME);
-        JournalRequest::Open
+        self.open(now)
     }
 
-    pub(super) fn on_opened(&mut self, header: JournalHeader) {
+    fn open(&mut self, now: Micros) -> JournalRequest {
+        self.start_io(None, now + STALL_TIME);
+        if std::mem::take(&mut self.may_delete) {
+            JournalRequest::Delete
+        } else {
+            JournalRequest::Open
+        }
+    }
+
+    pub(super) fn on_opened(&mut self, found: StoredJournal) {
         self.pending = None;
+        self.is_open = true;
+        self.open_error = None;
+        self.may_delete = false;
+
+        let mut header = found.header;
+        self.archive.adopt(found.archive, header.serving_since);
+        header.serving_since = header.serving_since.max(self.inherited.serving_since);
         self.disk_roster = DiskRoster::from_header(&header);
-        let serving_since = self.inherited.serving_since.max(header.serving_since);
-        self.inherited = JournalHeader {
-            serving_since,
-            ..header
-        };
-        if self.entries == StoredEntries::Outdated || self.inherited.contents.is_none() {
+        self.inherited = header;
+
+        if !found.is_complete {
+            self.disk_roster = DiskRoster::Everyone;
+            self.set_aside(false);
+        } else if self.entries == StoredEntries::Outdated || self.inherited.contents.is_none() {
             self.discard();
         }
+    }
+
+    pub(super) fn on_open_failed(&mut self, error: String, now: Micros) {
+        self.on_failed(false, now);
+        self.open_error = Some(error);
     }
 
     /// Returns the request, unless the disk is busy.
@@ -155,11 +186,24 @@ impl JournalWriter {
         })
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_none()
+    }
+
+    pub(super) fn start_archive_read(&mut self, now: Micros) {
+        self.pending = Some(PendingIo {
+            stalled_at: now + STALL_TIME,
+            write: None,
+            is_archive_read: true,
+        });
+    }
+
+    pub(super) fn is_reading_archive(&self) -> bool {
+        self.pending.as_ref().is_some_and(|io| io.is_archive_read)
+    }
+
     pub(super) fn on_loaded(&mut self) {
         self.pending = None;
-        if self.salvage == Salvage::Reading {
-            self.salvage = Salvage::Done;
-        }
     }
 
     pub(super) fn mark_dirty(&mut self, key: TicketKey, now: Micros) {
@@ -179,15 +223,31 @@ impl JournalWriter {
         self.started_writes + 1
     }
 
-    /// Gives up the stored entries.
+    /// Returns whether the journal has the whole store as of this write, or a later one.
+    pub(super) fn is_synced(&self, write: u64) -> bool {
+        self.finished_writes >= write && self.complete_contents().is_some()
+    }
+
+    /// Ends the delay after a failure.
+    pub(super) fn retry_now(&mut self) {
+        self.retry_at = 0;
+    }
+
+    /// Stops adding to the stored entries. If they are the predecessor's, they are set aside.
     pub(super) fn discard(&mut self) {
-        self.inherited.contents = None;
+        self.set_aside(true);
+    }
+
+    pub(super) fn set_aside(&mut self, is_complete: bool) {
+        if let Some(contents) = self.inherited.contents.take() {
+            self.archive.set_aside(contents, &self.roster, is_complete);
+        }
         self.entries = StoredEntries::Outdated;
         self.dirty = KeyMap::default();
         self.dirty_since = None;
     }
 
-    /// Gives up stored entries that other journals may rely on.
+    /// Stops adding to stored entries that other journals may rely on.
     pub(super) fn invalidate(&mut self) {
         self.discard();
         self.is_invalid = true;
@@ -216,24 +276,32 @@ impl JournalWriter {
         self.bytes = outcome.bytes;
         self.disk_roster = DiskRoster::from_header(&write.header);
         self.stored = Some(write.header);
+        self.stored_archive = write.archive;
     }
 
-    pub(super) fn on_failed(&mut self, is_deleted: bool, now: Micros) {
+    pub(super) fn on_failed(&mut self, is_invalidated: bool, now: Micros) {
         let since = self.oldest_change().unwrap_or(now);
         self.invalidate();
         self.dirty_since = Some(since);
         self.pending = None;
         self.stored = None;
-        self.salvage = Salvage::Done;
-        if is_deleted {
+        self.failures += 1;
+        if is_invalidated {
             self.disk_roster = DiskRoster::Everyone;
             self.may_deny_serving = false;
-            self.bytes = 0;
         }
-        let doubled = self.retry_delay.unwrap_or(0) * 2;
+
+        // Opening is cheap, and users may be waiting for the sessions.
+        let doubled = self.retry_delay.filter(|_| self.is_open).unwrap_or(0) * 2;
         let delay = doubled.clamp(RETRY_DELAY.low, RETRY_DELAY.high);
         self.retry_delay = Some(delay);
         self.retry_at = now + delay;
+    }
+
+    /// Returns whether a failure has left the journal on disk as it was.
+    pub(super) fn is_outdated_on_disk(&self) -> bool {
+        self.retry_delay.is_some()
+            && (!self.is_open || !matches!(self.disk_roster, DiskRoster::Everyone))
     }
 
     pub(super) fn record_progress(&mut self, now: Micros) {
@@ -266,7 +334,11 @@ impl JournalWriter {
     }
 
     fn start_io(&mut self, write: Option<PendingWrite>, stalled_at: Micros) {
-        self.pending = Some(PendingIo { stalled_at, write });
+        self.pending = Some(PendingIo {
+            stalled_at,
+            write,
+            is_archive_read: false,
+        });
     }
 
     fn are_entries_due(&self, now: Micros) -> bool {
@@ -281,11 +353,12 @@ impl JournalWriter {
         self.disk_roster.intersect(DiskRoster::from_header(&header));
         let write = PendingWrite {
             header: header.clone(),
+            archive: self.archive.clone(),
             has_entries: false,
             oldest_change: None,
         };
         self.start_io(Some(write), now + STALL_TIME);
-        JournalRequest::Write(header, WriteScope::HeaderOnly)
+        JournalRequest::Write(header, self.archive.clone(), WriteScope::HeaderOnly)
     }
 
     fn write_entries(&mut self, header: JournalHeader, now: Micros) -> JournalRequest {
@@ -295,16 +368,20 @@ impl JournalWriter {
         self.disk_roster.intersect(DiskRoster::from_header(&header));
         let write = PendingWrite {
             header: header.clone(),
+            archive: self.archive.clone(),
             has_entries: true,
             oldest_change: self.dirty_since.take(),
         };
         let allowance = STALL_TIME + STALL_TIME_PER_ENTRY * keys.len() as u64;
         self.start_io(Some(write), now + allowance);
-        if self.entries == StoredEntries::Outdated {
+
+        let scope = if self.entries == StoredEntries::Outdated {
             self.entries = StoredEntries::Partial;
-            return JournalRequest::Write(header, WriteScope::Rewrite(keys));
-        }
-        JournalRequest::Write(header, WriteScope::Changes(keys))
+            WriteScope::Rewrite(keys)
+        } else {
+            WriteScope::Changes(keys)
+        };
+        JournalRequest::Write(header, self.archive.clone(), scope)
     }
 }
 
@@ -324,6 +401,26 @@ impl Engine {
     /// Returns whether the peer may be running. Its messages can precede its link and its gossip.
     pub(super) fn may_be_running(&self, peer: &Peer) -> bool {
         peer.is_present() || (peer.heard_at > 0 && self.now.mono < peer.heard_at + PAUSE_THRESHOLD)
+    }
+
+    /// Lists the processes for the roster. One that has not recorded its start has no data yet, and
+    /// after a crash nothing would show that it has never served (rule J2).
+    pub(super) fn list_roster_peers(&self) -> impl Iterator<Item = &Member> {
+        let has_started = |peer: &Peer| {
+            peer.journal.has_archive == Some(false)
+                || peer.journal.stage() > Some(RestoreStage::Opening)
+                || peer.outbound.has_subscribed
+                || peer.may_be_serving()
+        };
+        self.peers
+            .iter()
+            .filter(move |peer| self.may_be_running(peer) && has_started(peer))
+            .map(|peer| &peer.member)
+    }
+
+    /// Returns whether this process must not yet subscribe to its peers, which would then name it.
+    pub(crate) fn is_recording_start(&self) -> bool {
+        self.restore_stage() == Some(RestoreStage::Opening) && !self.journal_health().is_faulty()
     }
 
     pub(super) fn journal_health(&self) -> JournalHealth {
@@ -351,6 +448,9 @@ impl Engine {
 
     /// Returns whether this node may send shards to a process (rule J8).
     pub(crate) fn may_donate_to(&mut self, member: &Member) -> bool {
+        if self.journal.shutdown.is_announced() {
+            return false;
+        }
         if !self.config.has_journal || self.journal_depends_on(member) {
             return true;
         }
@@ -372,16 +472,17 @@ impl Engine {
             return true;
         }
         if !self.journal.is_active() {
-            if self.journal.restore.stage == RestoreStage::Loaded {
-                self.journal.writer.salvage = Salvage::Done;
-            } else {
-                self.journal.writer.discard();
-            }
+            self.archive_inherited_journal();
             self.journal.writer.inherited.serving_since = self.ticket_time();
             self.set_restore_stage(RestoreStage::Active);
             self.poll_journal();
         }
-        self.journal.writer.finished_writes > 0 || self.journal_health().is_faulty()
+
+        // A disk that cannot be written may still be read.
+        let writer = &self.journal.writer;
+        let is_reading =
+            self.has_unread_revocations() && writer.stalled_for(self.now.mono).is_none();
+        !is_reading && (writer.finished_writes > 0 || self.journal_health().is_faulty())
     }
 
     /// Starts a write if one is due and the disk is free.
@@ -393,16 +494,21 @@ impl Engine {
             return;
         }
 
+        if !self.journal.writer.is_open {
+            let request = self.journal.writer.open(now);
+            return self.request_io(request);
+        }
+
+        // The node serves after its first write, so the revocations must come before (rule J10).
         let is_active = self.journal.is_active();
-        if is_active && self.journal.writer.salvage == Salvage::Due {
-            self.journal.writer.salvage = Salvage::Reading;
-            self.journal.writer.start_io(None, now + STALL_TIME);
-            return self.request_io(JournalRequest::Load(JournalSection::Revocations));
+        if is_active && self.journal.writer.started_writes == 0 && self.has_unread_revocations() {
+            return self.read_archive();
         }
 
         let header = self.next_header();
         let writer = &mut self.journal.writer;
-        let is_changed = needs_write(writer.stored.as_ref(), &header);
+        let is_changed = needs_write(writer.stored.as_ref(), &header)
+            || writer.stored_archive != *writer.archive;
         if is_active && (is_changed || writer.are_entries_due(now)) {
             let request = writer.write_entries(header, now);
             self.request_io(request);
@@ -415,8 +521,7 @@ impl Engine {
     /// Adds the running processes to the roster. Removes the others only if a write that starts now
     /// leaves the whole store on disk (rule J2).
     fn update_roster(&mut self, can_write: bool) {
-        let running = self.peers.iter().filter(|peer| self.may_be_running(peer));
-        let running: Vec<Member> = running.map(|peer| peer.member.clone()).collect();
+        let running: Vec<Member> = self.list_roster_peers().cloned().collect();
         let writer = &mut self.journal.writer;
         // A node that bootstraps, or catches up after a pause, may lack what a dead peer knew
         // (rule J7).
@@ -434,6 +539,8 @@ impl Engine {
         if !is_untouched {
             writer.roster.extend(running);
         }
+        let stopping = self.journal.shutdown.members();
+        writer.roster.extend(stopping.iter().cloned());
     }
 
     fn next_header(&self) -> JournalHeader {

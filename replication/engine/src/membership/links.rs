@@ -100,6 +100,7 @@ impl Engine {
             peer.zone.clone_from(&update.zone);
             peer.gossiped_wire = update.wire;
             peer.journal.exists = peer.journal.exists.max(Some(update.has_journal));
+            peer.journal.has_archive = peer.journal.has_archive.max(Some(update.has_archive));
             let previous_liveness = peer.gossip;
             if !update.alive && previous_liveness != GossipLiveness::Dead {
                 peer.died_at = mono;

@@ -160,6 +160,13 @@ impl RevocationIndex {
         });
     }
 
+    /// Notes a session that is set aside, and may still join the store.
+    pub(crate) fn record_pending_session(&self, hard_expiry: TicketTime) {
+        self.0.write(|state| {
+            state.latest_session_expiry = state.latest_session_expiry.max(hard_expiry);
+        });
+    }
+
     /// Notes a session whose body is new to this node.
     pub(crate) fn record_session(&self, entry: &Entry, now: TicketTime) {
         let is_late = || {

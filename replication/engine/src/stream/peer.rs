@@ -26,6 +26,9 @@ impl Engine {
     // ---- receiving another node's stream ------------------------------------------------------
 
     pub(crate) fn subscribe(&mut self, origin: &Member) {
+        if self.is_recording_start() {
+            return;
+        }
         let nonce = self.random.u64() | 1;
         let mono = self.now.mono;
         let Some(peer) = self.peers.by_member_mut(origin) else {

@@ -161,6 +161,13 @@ impl Engine {
         self.store_bytes() / 5 * 4 > self.config.max_bytes
     }
 
+    /// Returns whether a tenth of each limit is still free for new logins.
+    pub(crate) fn has_room_to_restore(&self, kind: TicketKind) -> bool {
+        let tickets = usize::try_from(self.store.gauges().tickets(kind)).unwrap_or(0);
+        tickets < self.config.max_entries / 10 * 9
+            && self.store_bytes() < self.cluster_max_bytes() / 10 * 9
+    }
+
     /// The size of the store at which new sessions are refused. Every node holds all sessions, so the node with the
     /// least memory sets it.
     pub(crate) fn cluster_max_bytes(&self) -> u64 {

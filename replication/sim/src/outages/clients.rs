@@ -12,6 +12,8 @@ use crate::world::{MS, ProcessId, World, is_valid};
 
 const REQUEST_INTERVAL: u64 = 50 * MS;
 
+const MAX_LIFETIME_MS: u64 = 90_000;
+
 /// Requests use only this many of the latest sessions and used tickets.
 const RECENT_SESSIONS: usize = 60;
 const RECENT_TICKETS: usize = 10;
@@ -39,8 +41,7 @@ pub(super) struct SessionRecord {
     pub(super) created_at: u64,
     pub(super) expires_at: u64,
     pub(super) revocation: Revocation,
-    /// Whether a node has served while no process had it, so that nobody could have ended it.
-    pub(super) is_forgotten: bool,
+    kind: TicketKind,
     refresh_token: u64,
 }
 
@@ -69,6 +70,8 @@ enum Operation {
     Replay,
     Refresh(usize),
     Revoke(usize),
+    /// The same on a node that lacks the session, which may be set aside.
+    RevokeUnknown(usize),
     /// A login ends an earlier session.
     Replace,
 }
@@ -86,19 +89,47 @@ impl OutageRun {
                 Operation::Replay,
                 World::new_claim(&id, 2, self.world.size()),
             ),
+            (1, _) if self.random.once_in(3) => match self.draw_unknown_revocation(node) {
+                Some(request) => request,
+                None => return,
+            },
             (1..7, _) => match self.draw_session_request(node) {
                 Some(request) => request,
                 None => return,
             },
             _ => {
-                let lifetime_ms = self.random.between(10_000, 90_000);
+                let lifetime_ms = self.random.between(10_000, MAX_LIFETIME_MS);
                 (Operation::Create, World::new_session("ada", lifetime_ms, 0))
             }
         };
         self.send(node, operation, command);
     }
 
-    /// Like a request handler, this uses only a session that the node has.
+    /// Like a request handler, this does not know when the session expires.
+    fn draw_unknown_revocation(&mut self, node: usize) -> Option<(Operation, Command)> {
+        let store = &self.world.node(node).store;
+        let sessions = &mut self.clients.sessions;
+        let index = self.random.below(sessions.len().max(1) as u64) as usize;
+        let session = sessions.get_mut(index)?;
+        if store.entry(&session.key).is_some()
+            || self.world.now > session.expires_at
+            || self.world.now < self.clients.no_revocations_until
+        {
+            return None;
+        }
+
+        session.revocation = session.revocation.max(Revocation::Requested);
+        let command = Command::Destroy {
+            key: session.key,
+            kind: session.kind,
+            hard_expiry: store.ticket_time(self.world.mono(node)) + MAX_LIFETIME_MS,
+            reason: DestroyReason::Logout,
+            durability: Durability::Journaled,
+        };
+        Some((Operation::RevokeUnknown(index), command))
+    }
+
+    /// Uses a session that the node has.
     fn draw_session_request(&mut self, node: usize) -> Option<(Operation, Command)> {
         let sessions = &mut self.clients.sessions;
         let recent = sessions.len().saturating_sub(RECENT_SESSIONS)..sessions.len();
@@ -166,7 +197,7 @@ impl OutageRun {
                     created_at: request.sent_at,
                     expires_at: request.sent_at + lifetime_ms * MS,
                     revocation: Revocation::None,
-                    is_forgotten: false,
+                    kind: created.body.kind(),
                     refresh_token: 1,
                 });
             }
@@ -191,6 +222,12 @@ impl OutageRun {
                 self.clients.sessions[index].refresh_token = next;
             }
             (Operation::Revoke(index) | Operation::Refresh(index), Reply::Destroyed(result)) => {
+                self.record_revocation(request.node, index, &result);
+            }
+            // A node that has started alone is like one that is cut off, unless all others name it.
+            (Operation::RevokeUnknown(index), Reply::Destroyed(result))
+                if result.missing == 0 || self.exposure.all_name_each_other =>
+            {
                 self.record_revocation(request.node, index, &result);
             }
             _ => return Flow::Continue(()),
@@ -228,7 +265,10 @@ impl OutageRun {
         let latency = self.world.now - sent_at;
         let is_quiet = |peer| self.world.quiet_between(*node, peer) > latency + 3 * SECOND;
         if latency <= MAX_QUIET_LATENCY
-            || matches!(operation, Operation::Revoke(_) | Operation::Refresh(_))
+            || matches!(
+                operation,
+                Operation::Revoke(_) | Operation::RevokeUnknown(_) | Operation::Refresh(_)
+            )
             || !(0..self.world.size()).all(is_quiet)
         {
             return Flow::Continue(());

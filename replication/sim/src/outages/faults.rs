@@ -17,8 +17,10 @@ pub(super) enum OutageFault {
     Start,
     /// All nodes crash, and some return.
     Outage,
-    /// All nodes crash, and all return in time.
+    /// All nodes crash, and all return, early or late.
     PowerFailure,
+    /// All nodes stop together, and a majority returns.
+    Shutdown,
     /// One node outlives the others.
     Handover,
     Recovery,
@@ -34,6 +36,8 @@ pub(super) enum OutageFault {
     ReleaseChange,
     StartAlone,
     Discard,
+    /// An operator restores from the journals that are left.
+    Approval,
 }
 
 impl OutageFault {
@@ -52,6 +56,8 @@ impl OutageFault {
             (Self::ReleaseChange, 2),
             (Self::StartAlone, 2),
             (Self::Discard, 1),
+            (Self::Approval, 1),
+            (Self::Shutdown, 2),
         ] {
             if random.once_in(3) {
                 kinds.extend([kind].repeat(weight));
@@ -78,6 +84,8 @@ impl OutageFault {
             Self::ReleaseChange => "release changes",
             Self::StartAlone => "starts alone",
             Self::Discard => "discards",
+            Self::Approval => "approvals",
+            Self::Shutdown => "shutdowns",
         }
     }
 }
@@ -93,6 +101,11 @@ impl OutageRun {
             OutageFault::Crash => self.world.crash(node),
             OutageFault::Outage => self.inject_outage(node)?,
             OutageFault::PowerFailure => self.inject_power_failure()?,
+            OutageFault::Shutdown => self.inject_shutdown()?,
+            OutageFault::Approval if is_awake => {
+                self.exposure.approved_at = self.world.now;
+                self.world.command(node, Command::ApproveRestore);
+            }
             OutageFault::Handover => self.hand_over(node)?,
             OutageFault::Recovery => self.recover()?,
             OutageFault::Partition if self.exposure.is_partitioned => self.heal(),
@@ -199,9 +212,12 @@ impl OutageRun {
     }
 
     fn toggle_disk(&mut self, node: usize) {
-        let bad = self
-            .random
-            .pick(&[DiskState::Frozen, DiskState::Full, DiskState::ReadOnly]);
+        let bad = self.random.pick(&[
+            DiskState::Frozen,
+            DiskState::Full,
+            DiskState::ReadOnly,
+            DiskState::Unreadable,
+        ]);
         let state = &mut self.world.disks[node].state;
         *state = bad
             .filter(|_| *state == DiskState::Healthy)

@@ -10,10 +10,9 @@ use super::{Flow, OutageRun, SECOND};
 use crate::world::{MS, ProcessId, SimNode, World};
 
 /// The invariants that only this profile has. `docs/internals/testing.md` describes them.
-pub(crate) const NAMES: [&str; 7] = [
+pub(crate) const NAMES: [&str; 6] = [
     "complete_revocation",
     "durable_revocation",
-    "stays_forgotten",
     "true_expiry",
     "survives_crash",
     "becomes_ready",
@@ -38,8 +37,10 @@ pub(super) struct Exposure {
     pub(super) is_partitioned: bool,
     /// The processes that have not served since their pause. So far it is like a crash.
     pub(super) paused: BTreeSet<ProcessId>,
-    /// Whether all nodes return in time with their disks, so that none restores without the others.
-    pub(super) all_return: bool,
+    /// Whether all nodes have crashed together, so that none restores without the others.
+    pub(super) all_name_each_other: bool,
+    /// When an operator last accepted that the revocations of older sessions may be undone.
+    pub(super) approved_at: u64,
 }
 
 pub(super) fn is_live(world: &World, node: usize, key: &TicketKey) -> bool {
@@ -90,18 +91,9 @@ impl OutageRun {
 
     pub(super) fn check_sessions(&mut self) -> Flow {
         let serving = self.serving_nodes();
-        let has_witness = |node: &usize| self.world.unchanged_for(*node) > 2 * SECOND;
-        let has_witness = serving.iter().any(has_witness);
         for index in 0..self.clients.sessions.len() {
-            let (world, session) = (&self.world, &mut self.clients.sessions[index]);
-            let key = session.key;
-            if serving.is_empty() {
-                session.is_forgotten &= self.exposure.all_return;
-            } else if has_witness && !session.is_forgotten {
-                session.is_forgotten = world.running().all(|(_, node)| {
-                    node.started_at > session.created_at && !node.store.has_body(&key)
-                }) && world.running().count() == serving.len();
-            }
+            let world = &self.world;
+            let key = self.clients.sessions[index].key;
             if let Some((invariant, reason)) = self.find_end(&self.clients.sessions[index])
                 && let Some(node) = serving.iter().find(|node| is_live(world, **node, &key))
             {
@@ -119,14 +111,12 @@ impl OutageRun {
         let is_expired = self.world.now > session.expires_at + TOLERANCE
             && session.created_at > self.exposure.clocks_differed_at;
         match session.revocation {
+            _ if session.created_at < self.exposure.approved_at => None,
             Revocation::Complete => Some(("complete_revocation", "a complete revocation")),
             _ if is_expired => Some(("true_expiry", "its expiry")),
             _ if session.created_at < self.exposure.until => None,
             Revocation::Durable => {
                 Some(("durable_revocation", "a revocation that was not volatile"))
-            }
-            _ if session.is_forgotten => {
-                Some(("stays_forgotten", "the cluster has served without it"))
             }
             _ => None,
         }

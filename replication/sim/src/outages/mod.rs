@@ -82,7 +82,10 @@ fn draw_world(seed: u64, random: &mut SimRng) -> World {
     let size = random
         .pick(&[1, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 5])
         .unwrap_or(3);
-    let mut world = World::empty(size, seed, |config| config.restore_wait = RESTORE_WAIT);
+    let mut world = World::empty(size, seed, |config| {
+        config.restore_wait = RESTORE_WAIT;
+        config.majority_restore_wait = RESTORE_WAIT / 2;
+    });
     world.refresh_grace_ms = 1_000;
     world.expects_all = random.once_in(5);
     let loss = if random.once_in(6) { 5 } else { 0 };

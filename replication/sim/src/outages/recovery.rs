@@ -1,19 +1,24 @@
 //! Brings all nodes back, and checks that they become ready with the sessions that were promised.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use castor_engine::{ClockProblem, Command, RestoreStatus};
+use castor_proto::archive::ArchivedJournal;
 use castor_proto::delta::Entry;
 use castor_proto::journal::JournalHeader;
 use castor_proto::ticket::TicketKey;
 
 use super::clients::Revocation;
 use super::invariants::{TOLERANCE, is_live};
-use super::{Flow, OutageRun, SECOND};
+use super::{Flow, OutageRun, RESTORE_WAIT, SECOND};
 use crate::world::{DiskState, MS, SimDisk};
 
 /// Enough for the waits of a restore, and for reading a slow disk or giving up on a frozen one.
 const MAX_START_TIME: u64 = 120 * SECOND;
+
+/// Enough for a late restore once all nodes serve.
+const MAX_LATE_RESTORE_TIME: u64 = 20 * SECOND;
 
 /// A restore skips the sessions that expire within this time.
 const MIN_REMAINING_LIFETIME: u64 = 4 * TOLERANCE;
@@ -24,6 +29,7 @@ fn is_sound(disk: &SimDisk) -> bool {
         && disk.state == DiskState::Healthy
         && disk.latency <= 100 * MS
         && !disk.is_damaged()
+        && !disk.is_invalidated()
         && !disk.has_discard_order
 }
 
@@ -82,6 +88,52 @@ impl OutageRun {
     }
 
     pub(super) fn inject_power_failure(&mut self) -> Flow {
+        let promised = self.await_promise()?;
+        let all_run = self.world.running().count() == self.world.size();
+        let mut is_simultaneous = promised.is_some() && all_run;
+        if self.random.once_in(3) {
+            is_simultaneous = false;
+            for node in 0..self.world.size() {
+                self.world.crash(node);
+                self.run_up_to(3 * SECOND)?;
+            }
+        }
+
+        self.exposure.all_name_each_other = is_simultaneous;
+        self.restart_all()?;
+        self.exposure.all_name_each_other = false;
+        while self.random.once_in(2) {
+            self.run_to_random_step()?;
+            self.count_fault("power failures");
+            self.restart_all()?;
+        }
+
+        self.recover()?;
+        promised.map_or(Flow::Continue(()), |entries| self.check_restored(&entries))
+    }
+
+    pub(super) fn inject_shutdown(&mut self) -> Flow {
+        self.recover()?;
+        let promised = self.await_promise()?;
+        let size = self.world.size();
+        for node in 0..size {
+            self.world.command(node, Command::SyncJournalForShutdown);
+            self.run_up_to(200 * MS)?;
+        }
+        self.run_until(2 * SECOND, |_| false)?;
+        self.crash_all();
+
+        let first = self.random.below(size as u64) as usize;
+        for node in (first..size).chain(0..first).take(size / 2 + 1) {
+            self.run_up_to(RESTORE_WAIT / 2)?;
+            self.world.start(node);
+        }
+        self.await_ready()?;
+        promised.map_or(Flow::Continue(()), |entries| self.check_restored(&entries))
+    }
+
+    /// Returns the entries that must survive a crash now, unless the nodes promise nothing.
+    fn await_promise(&mut self) -> ControlFlow<(), Option<BTreeMap<TicketKey, Entry>>> {
         if self.random.once_in(2) {
             self.repair_disks();
             // Each revocation would also write all earlier changes.
@@ -89,29 +141,11 @@ impl OutageRun {
         }
         self.run_up_to(3 * SECOND)?;
         self.run_until(5 * SECOND, Self::promises_survival)?;
-        let (was_promised, entries) = (self.promises_survival(), self.read_stores());
+
+        let was_promised = self.promises_survival();
+        let entries = self.read_stores();
         self.run_until(SECOND, |_| false)?;
-        let is_promised = was_promised && self.promises_survival();
-        self.exposure.all_return = is_promised;
-        if self.random.once_in(3) {
-            for node in 0..self.world.size() {
-                self.world.crash(node);
-                self.run_up_to(3 * SECOND)?;
-            }
-        }
-        self.restart_all()?;
-        while self.random.once_in(2) {
-            self.run_to_random_step()?;
-            self.count_fault("power failures");
-            self.restart_all()?;
-        }
-        self.recover()?;
-        self.exposure.all_return = false;
-        if is_promised {
-            self.count_fault("checked restores");
-            self.check_restored(&entries)?;
-        }
-        Flow::Continue(())
+        ControlFlow::Continue((was_promised && self.promises_survival()).then_some(entries))
     }
 
     pub(super) fn repair_disks(&mut self) {
@@ -127,7 +161,10 @@ impl OutageRun {
         self.run_up_to(4 * SECOND)?;
         let size = self.world.size();
         let first = self.random.below(size as u64) as usize;
-        let spread = self.random.pick(&[MS, 6 * SECOND]).unwrap_or(MS);
+        let spread = self
+            .random
+            .pick(&[MS, 6 * SECOND, 6 * RESTORE_WAIT])
+            .unwrap_or(MS);
         for node in (first..size).chain(0..first) {
             self.run_up_to(spread / size as u64)?;
             self.world.start(node);
@@ -149,8 +186,17 @@ impl OutageRun {
                     .iter()
                     .all(|stored| stored.written_at <= now)
         };
+        let is_archived_past = |journal: &ArchivedJournal| {
+            journal.contents.written_at <= now
+                && journal.contents.written_wall <= world.true_time() + TOLERANCE / MS
+        };
         self.serving.iter().any(Option::is_some)
             && world.disks.iter().filter_map(SimDisk::header).all(is_past)
+            && world
+                .disks
+                .iter()
+                .flat_map(SimDisk::archived)
+                .all(is_archived_past)
             && world.disks.iter().all(is_sound)
             && world.skew_ms.iter().copied().all(is_right)
             && world.running().all(|(i, node)| {
@@ -185,13 +231,38 @@ impl OutageRun {
     }
 
     fn check_restored(&mut self, entries: &BTreeMap<TicketKey, Entry>) -> Flow {
+        self.count_fault("checked restores");
+        let deadline = self.world.now + MAX_LATE_RESTORE_TIME;
+        while self.find_loss(entries).is_some() && self.is_restoring() && self.world.now < deadline
+        {
+            self.run_until(SECOND, |_| false)?;
+        }
+
+        self.find_loss(entries)
+            .map_or(Flow::Continue(()), |message| {
+                self.report("survives_crash", message)
+            })
+    }
+
+    /// Returns whether sessions are set aside, or on their way to the other nodes.
+    fn is_restoring(&self) -> bool {
+        self.world.running().any(|(_, node)| {
+            let status = node
+                .engine
+                .journal_status()
+                .map(|status| status.late_restore);
+            status.is_some_and(|status| status.pending.is_some() || status.restored > 0)
+        })
+    }
+
+    fn find_loss(&self, entries: &BTreeMap<TicketKey, Entry>) -> Option<String> {
         let (world, serving) = (&self.world, self.serving_nodes());
         let sessions = self.clients.sessions.iter().filter(|session| {
             session.revocation == Revocation::None
                 && session.created_at > self.exposure.clocks_differed_at
                 && session.expires_at > world.now + MIN_REMAINING_LIFETIME
         });
-        let loss = sessions
+        sessions
             .filter_map(|session| entries.get(&session.key))
             .find_map(|before| {
                 let key = before.key;
@@ -205,9 +276,6 @@ impl OutageRun {
                             .then(|| format!("node {node} has an older state of {key:?}")),
                     }
                 })
-            });
-        loss.map_or(Flow::Continue(()), |message| {
-            self.report("survives_crash", message)
-        })
+            })
     }
 }

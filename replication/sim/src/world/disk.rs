@@ -3,15 +3,17 @@
 //! A write takes two steps: the first reads the store, and the second commits. A crash between them
 //! may or may not lose the write.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use castor_engine::{
-    FoundJournal, Input, JournalRequest, JournalResponse, JournalSection, TicketStore,
-    WriteOutcome, WriteScope,
+    FoundJournal, Input, JournalRequest, JournalResponse, JournalSection, StoredJournal,
+    TicketStore, WriteOutcome, WriteScope,
 };
+use castor_proto::archive::{ArchivedJournal, JournalArchive};
 use castor_proto::delta::Entry;
+use castor_proto::ids::Incarnation;
 use castor_proto::journal::JournalHeader;
 use castor_proto::ticket::TicketKey;
 
@@ -29,10 +31,12 @@ pub enum DiskState {
     Healthy,
     /// No request makes progress.
     Frozen,
-    /// Writes fail, but the journal can be deleted.
+    /// Writes fail, but the journal can be invalidated.
     Full,
-    /// Writes fail, and the journal cannot be deleted.
+    /// Writes fail, and the journal cannot be invalidated.
     ReadOnly,
+    /// Every request fails, and the journal stays as it is.
+    Unreadable,
 }
 
 /// The state folder of a node.
@@ -50,14 +54,17 @@ pub struct SimDisk {
     pub has_discard_order: bool,
     /// How many steps it has performed.
     pub steps: u64,
-    journal: Option<StoredJournal>,
+    journal: Option<JournalFile>,
     worker: DiskWorker,
 }
 
 #[derive(Clone, Default)]
-struct StoredJournal {
+struct JournalFile {
     header: JournalHeader,
+    archive: JournalArchive,
     blocks: Vec<Block>,
+    archived_blocks: BTreeMap<Incarnation, Vec<Block>>,
+    is_invalidated: bool,
 }
 
 #[derive(Clone)]
@@ -72,12 +79,25 @@ struct Block {
 struct DiskWorker {
     jobs: VecDeque<(ProcessId, JournalRequest)>,
     is_open: bool,
-    uncommitted: Option<StoredJournal>,
-    blocks_read: usize,
-    keys_read: BTreeSet<TicketKey>,
+    are_entries_inherited: bool,
+    /// The next state of the file, and whether its entries are still inherited then.
+    uncommitted: Option<(JournalFile, bool)>,
+    cursor: Option<ReadCursor>,
     /// The shards left to copy, and the number of blocks that the copy replaces.
     compaction: Option<(RangeInclusive<u8>, usize)>,
     is_partial: bool,
+}
+
+/// The rest of a section that is being read.
+#[derive(Clone)]
+struct ReadCursor {
+    section: JournalSection,
+    blocks: Vec<Block>,
+    total: usize,
+    keys_read: BTreeSet<TicketKey>,
+    is_damaged: bool,
+    /// Whether the next response is a pause.
+    has_sent_batch: bool,
 }
 
 impl Default for SimDisk {
@@ -108,7 +128,10 @@ impl SimDisk {
 
     /// Damages a block of a section, if it has any. `index` wraps around.
     pub fn damage(&mut self, section: JournalSection, index: usize) {
-        let blocks = self.journal.iter_mut().flat_map(|j| &mut j.blocks);
+        let blocks = self.journal.iter_mut().flat_map(|journal| {
+            let archived = journal.archived_blocks.values_mut().flatten();
+            journal.blocks.iter_mut().chain(archived)
+        });
         let mut blocks: Vec<_> = blocks.filter(|block| block.section == section).collect();
         if let Some(index) = index.checked_rem(blocks.len()) {
             blocks[index].entries = None;
@@ -117,13 +140,30 @@ impl SimDisk {
 
     /// Returns whether a block is damaged.
     pub fn is_damaged(&self) -> bool {
-        let mut blocks = self.journal.iter().flat_map(|journal| &journal.blocks);
+        let mut blocks = self.journal.iter().flat_map(|journal| {
+            let archived = journal.archived_blocks.values().flatten();
+            journal.blocks.iter().chain(archived)
+        });
         blocks.any(|block| block.entries.is_none())
     }
 
-    /// Returns whether the journal can be neither updated nor deleted.
+    /// Returns whether a starting process would find entries that count as incomplete.
+    pub fn is_invalidated(&self) -> bool {
+        self.journal.as_ref().is_some_and(|it| it.is_invalidated)
+    }
+
+    /// Returns the journals that are set aside.
+    pub fn archived(&self) -> &[ArchivedJournal] {
+        self.journal.as_ref().map_or(&[], |it| &it.archive.journals)
+    }
+
+    /// Returns whether the journal is neither updated nor invalidated.
     pub fn is_stuck(&self) -> bool {
-        matches!(self.state, DiskState::Frozen | DiskState::ReadOnly)
+        match self.state {
+            DiskState::Healthy => false,
+            DiskState::Full => self.worker.are_entries_inherited,
+            DiskState::Frozen | DiskState::ReadOnly | DiskState::Unreadable => true,
+        }
     }
 
     /// Runs `castor journal discard` on a stopped node.
@@ -141,67 +181,124 @@ impl SimDisk {
 
     fn step(&mut self, request: &JournalRequest, store: &TicketStore) -> Option<JournalResponse> {
         self.steps += 1;
-        match request {
-            JournalRequest::Open => Some(JournalResponse::Opened(self.open())),
-            JournalRequest::Load(section) => Some(self.read_block(*section)),
-            JournalRequest::Write(..) if self.state != DiskState::Healthy => Some(self.fail()),
-            JournalRequest::Write(..) if self.worker.uncommitted.is_some() => Some(self.commit()),
-            JournalRequest::Write(header, scope) => {
-                self.prepare(header, scope, store);
-                None
+        let response = match request {
+            JournalRequest::Open => JournalResponse::Opened(self.open()),
+            JournalRequest::Delete => {
+                self.journal = None;
+                JournalResponse::Opened(self.open())
             }
-        }
+            JournalRequest::Write(..) if self.state != DiskState::Healthy => self.fail_write(),
+            JournalRequest::Write(..) if self.worker.uncommitted.is_some() => self.commit(),
+            JournalRequest::Write(header, archive, scope) => {
+                self.prepare(header, archive, scope, store);
+                return None;
+            }
+            JournalRequest::Load(..)
+            | JournalRequest::LoadArchived(..)
+            | JournalRequest::ContinueLoad => self.read(request),
+        };
+        Some(response)
     }
 
-    fn close(&mut self) {
+    fn open(&mut self) -> FoundJournal {
         self.worker = DiskWorker {
             jobs: std::mem::take(&mut self.worker.jobs),
             ..DiskWorker::default()
         };
-    }
-
-    fn open(&mut self) -> FoundJournal {
-        self.close();
         if self.has_discard_order {
             return FoundJournal::DiscardOrder;
         }
-        self.worker.is_open = self.journal.is_some();
-        let header = self.header().cloned();
-        header.map_or(FoundJournal::Nothing, FoundJournal::Header)
+        let Some(journal) = &self.journal else {
+            return FoundJournal::Nothing;
+        };
+        if self.state == DiskState::Unreadable {
+            return FoundJournal::Unreadable("permission denied".to_owned());
+        }
+
+        self.worker.is_open = true;
+        self.worker.are_entries_inherited = true;
+        FoundJournal::Journal(Box::new(StoredJournal {
+            header: journal.header.clone(),
+            archive: Some(journal.archive.clone()),
+            has_lost_archive: false,
+            has_entries: !journal.blocks.is_empty(),
+            is_complete: !journal.is_invalidated,
+        }))
     }
 
-    fn read_block(&mut self, section: JournalSection) -> JournalResponse {
-        let worker = &mut self.worker;
-        let Some(journal) = self.journal.as_ref().filter(|_| worker.is_open) else {
-            return self.fail();
-        };
-        let mut blocks = journal.blocks.iter().filter(|b| b.section == section);
-        let count = blocks.clone().count();
-        let Some(block) = blocks.nth_back(worker.blocks_read) else {
-            worker.blocks_read = 0;
-            worker.keys_read.clear();
-            return JournalResponse::Loaded;
-        };
-        let Some(entries) = &block.entries else {
-            return self.fail();
-        };
-        worker.blocks_read += 1;
-        let newest = entries.iter().filter(|e| worker.keys_read.insert(e.key));
-        JournalResponse::Entries {
-            entries: newest.cloned().collect(),
-            percent: (worker.blocks_read * 100 / count) as u8,
+    fn read(&mut self, request: &JournalRequest) -> JournalResponse {
+        if self.state == DiskState::Unreadable {
+            self.worker.cursor = None;
+            return JournalResponse::Failed {
+                is_invalidated: false,
+            };
         }
+        if self.worker.cursor.is_none() {
+            self.worker.cursor = self.start_read(request);
+        }
+        let Some(cursor) = &mut self.worker.cursor else {
+            return JournalResponse::Damaged;
+        };
+
+        let may_pause = !matches!(request, JournalRequest::Load(_));
+        let response = cursor.advance(may_pause);
+        if matches!(response, JournalResponse::Loaded | JournalResponse::Damaged) {
+            self.worker.cursor = None;
+        }
+        response
     }
 
-    fn prepare(&mut self, header: &JournalHeader, scope: &WriteScope, store: &TicketStore) {
+    fn start_read(&self, request: &JournalRequest) -> Option<ReadCursor> {
+        let journal = self.journal.as_ref()?;
+        let (blocks, section) = match request {
+            JournalRequest::Load(section) => (&journal.blocks, *section),
+            JournalRequest::LoadArchived(writer, section) => {
+                let inherited = self.worker.are_entries_inherited && !journal.lists(*writer);
+                let archived = journal.archived_blocks.get(writer);
+                (archived.or(inherited.then_some(&journal.blocks))?, *section)
+            }
+            _ => return None,
+        };
+
+        let blocks = blocks.iter().filter(|block| block.section == section);
+        Some(ReadCursor {
+            section,
+            total: blocks.clone().count(),
+            blocks: blocks.cloned().collect(),
+            keys_read: BTreeSet::new(),
+            is_damaged: false,
+            has_sent_batch: false,
+        })
+    }
+
+    fn prepare(
+        &mut self,
+        header: &JournalHeader,
+        archive: &JournalArchive,
+        scope: &WriteScope,
+        store: &TicketStore,
+    ) {
         let worker = &mut self.worker;
-        if !worker.is_open {
-            self.journal = None;
+        let mut journal = self.journal.clone().unwrap_or_default();
+        let new_writer = archive
+            .kept_writers()
+            .filter(|it| !journal.lists(*it))
+            .last();
+        let set_aside = new_writer.filter(|_| worker.are_entries_inherited);
+        if let Some(writer) = set_aside {
+            let blocks = std::mem::take(&mut journal.blocks);
+            journal.archived_blocks.insert(writer, blocks);
         }
-        let journal = self.journal.clone().unwrap_or_default();
-        let journal = worker.uncommitted.insert(journal);
+        journal
+            .archived_blocks
+            .retain(|writer, _| archive.kept_writers().any(|kept| kept == *writer));
         journal.header = header.clone();
+        journal.archive = archive.clone();
+        journal.is_invalidated = false;
+
         let (WriteScope::Changes(keys) | WriteScope::Rewrite(keys)) = scope else {
+            let is_inherited = worker.are_entries_inherited && set_aside.is_none();
+            worker.uncommitted = Some((journal, is_inherited));
             return;
         };
         if matches!(scope, WriteScope::Rewrite(_)) {
@@ -212,6 +309,7 @@ impl SimDisk {
         } else if worker.compaction.is_none() && journal.blocks.len() > MAX_BLOCKS {
             worker.compaction = Some((0..=u8::MAX, journal.blocks.len()));
         }
+
         journal.append(keys.clone(), store);
         if let Some((shards, _)) = &mut worker.compaction {
             let shards = shards.take(self.shards_per_write);
@@ -221,13 +319,17 @@ impl SimDisk {
             journal.blocks.drain(..replaced.min(journal.blocks.len()));
             worker.is_partial = false;
         }
+        worker.uncommitted = Some((journal, false));
     }
 
     fn commit(&mut self) -> JournalResponse {
-        if self.is_removed() {
-            return self.fail();
-        }
-        self.journal = self.worker.uncommitted.take();
+        let uncommitted = self.worker.uncommitted.take();
+        let Some((journal, is_inherited)) = uncommitted.filter(|_| !self.is_removed()) else {
+            return self.fail_write();
+        };
+
+        self.journal = Some(journal);
+        self.worker.are_entries_inherited = is_inherited;
         self.worker.is_open = true;
         JournalResponse::Written(WriteOutcome {
             is_complete: !self.worker.is_partial,
@@ -240,16 +342,59 @@ impl SimDisk {
         self.worker.is_open && self.journal.is_none()
     }
 
-    fn fail(&mut self) -> JournalResponse {
-        self.close();
-        self.journal.take_if(|_| self.state != DiskState::ReadOnly);
+    fn fail_write(&mut self) -> JournalResponse {
+        let is_stuck = self.is_stuck();
+        let worker = &mut self.worker;
+        worker.uncommitted = None;
+        worker.compaction = None;
+        worker.is_open = self.journal.is_some();
+        worker.are_entries_inherited &= self.journal.is_some();
+
+        if let Some(journal) = &mut self.journal {
+            journal.is_invalidated |= !is_stuck;
+        }
         JournalResponse::Failed {
-            is_deleted: self.journal.is_none(),
+            is_invalidated: self.journal.as_ref().is_none_or(|it| it.is_invalidated),
         }
     }
 }
 
-impl StoredJournal {
+impl ReadCursor {
+    fn advance(&mut self, may_pause: bool) -> JournalResponse {
+        if std::mem::take(&mut self.has_sent_batch) && may_pause && !self.blocks.is_empty() {
+            return JournalResponse::Paused;
+        }
+
+        while let Some(block) = self.blocks.pop() {
+            let Some(entries) = block.entries else {
+                self.is_damaged = true;
+                match self.section {
+                    JournalSection::Revocations => continue,
+                    JournalSection::Sessions => break,
+                }
+            };
+            self.has_sent_batch = self.blocks.len().is_multiple_of(4);
+            let newest = entries.iter().filter(|it| self.keys_read.insert(it.key));
+            return JournalResponse::Entries {
+                entries: newest.cloned().collect(),
+                percent: (100 - self.blocks.len() * 100 / self.total) as u8,
+            };
+        }
+
+        if self.is_damaged {
+            JournalResponse::Damaged
+        } else {
+            JournalResponse::Loaded
+        }
+    }
+}
+
+impl JournalFile {
+    fn lists(&self, writer: Incarnation) -> bool {
+        let mut journals = self.archive.journals.iter();
+        journals.any(|journal| journal.contents.writer == writer)
+    }
+
     fn append(&mut self, mut keys: Vec<TicketKey>, store: &TicketStore) {
         // The order of the store differs from run to run.
         keys.sort_unstable();
@@ -289,7 +434,7 @@ impl World {
         };
         match self.disks[i].state {
             DiskState::Frozen => return self.schedule_io(i),
-            DiskState::ReadOnly => self.interrupt_write(i),
+            DiskState::ReadOnly | DiskState::Unreadable => self.interrupt_write(i),
             DiskState::Healthy | DiskState::Full => {}
         }
         let store = Arc::clone(&self.node(i).store);

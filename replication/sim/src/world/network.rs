@@ -99,7 +99,8 @@ impl World {
             return;
         };
         assert!(
-            self.node(index).has_journal || !matches!(message, PeerMessage::Journal(_)),
+            self.node(index).has_journal
+                || !matches!(message, PeerMessage::Journal(_) | PeerMessage::Archive(_)),
             "a node without a journal may be unable to decode a journal report"
         );
         let path_profile = self.degraded_paths.get(&(from, index));
@@ -373,6 +374,7 @@ impl World {
                 wire: Some(node.wire.number()),
                 upgrade: node.store.upgrade(),
                 has_journal: node.has_journal,
+                has_archive: node.has_journal,
             })
             .collect();
         self.deliver_members(index, members);

@@ -39,6 +39,7 @@ pub(super) fn describe(message: &PeerMessage) -> String {
         }
         PeerMessage::Failures { counters } => format!("{} counters of failures", counters.len()),
         PeerMessage::Journal(report) => format!("{report:?}"),
+        PeerMessage::Archive(report) => format!("{report:?}"),
         PeerMessage::CompareRequest { rpc, .. } => format!("compares ({rpc:x})"),
         PeerMessage::CompareReply { rpc, .. } => format!("compared ({rpc:x})"),
         PeerMessage::EntriesRequest { rpc, keys } => {

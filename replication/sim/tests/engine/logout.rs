@@ -312,6 +312,7 @@ fn gossip_alone_does_not_trigger_a_logout_takeover() {
                 wire: None,
                 upgrade: Default::default(),
                 has_journal: false,
+                has_archive: false,
             }]
         };
         for (node, members) in [
@@ -426,6 +427,7 @@ fn logout_relayed_after_its_owner_crashed_is_taken_over_once() {
                 wire: None,
                 upgrade: Default::default(),
                 has_journal: false,
+                has_archive: false,
             }]),
         );
         assert!(world.node(1).store.is_destroyed(&session));

@@ -22,6 +22,7 @@ fn gossip(world: &mut World, alive: bool) {
         wire: None,
         upgrade: Default::default(),
         has_journal: false,
+        has_archive: false,
     });
     world.input(0, Input::Gossip(members.to_vec()));
 }
@@ -93,6 +94,7 @@ fn gossip_without_node_1(world: &mut World) {
         wire: None,
         upgrade: Default::default(),
         has_journal: false,
+        has_archive: false,
     };
     world.input(0, Input::Gossip(vec![third]));
 }

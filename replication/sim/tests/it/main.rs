@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod archives;
 #[path = "../../mutants/patch.rs"]
 mod patch;
 mod records;

@@ -25,7 +25,7 @@ use crate::cluster::{BootDisk, Fault, NodeHealth, SimCluster};
 use crate::machine::{clock, socket};
 use crate::planted::PlantedDefect;
 use crate::report::RunReport;
-use model::{KnownDefect, Promise, Subject};
+use model::{Promise, Subject};
 use operator::Operator;
 use user::{USERS, User};
 use world::{Phase, World};
@@ -44,25 +44,14 @@ const PASSWORD_WRITE_DEADLINE: Duration = Duration::from_secs(90);
 /// How long a service manager waits before it starts a node again.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
-/// Checks the name of a known defect.
-pub fn parse_known_defect(name: &str) -> Result<String, String> {
-    let names = KnownDefect::ALL.map(|defect| format!("{defect:?}"));
-    let known = names.iter().find(|known| *known == name).cloned();
-    known.ok_or_else(|| format!("the known defects are {}", names.join(", ")))
-}
-
-/// Runs a seed, up to the first violation, or to the first case of the known defect `until`.
-pub fn run(
-    seed: u64,
-    planted: Option<PlantedDefect>,
-    until: Option<String>,
-) -> Result<RunReport, BoxError> {
+/// Runs a seed, up to the first violation.
+pub fn run(seed: u64, planted: Option<PlantedDefect>) -> Result<RunReport, BoxError> {
     let mut cluster = SimCluster::start(seed, TICK, planted)?;
     let world = World::new(cluster.handle());
 
     let directed = Rc::clone(&world);
     cluster.run(async move {
-        let finding = wait_until(|| directed.has_found(until.as_deref()));
+        let finding = wait_until(|| directed.has_violation());
         tokio::select! {
             biased;
             () = finding => {}

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::model::{Incident, Model, Promise, Store, Subject, Time, Verdict};
-use crate::cluster::{BootDisk, ClusterEvent, ClusterHandle, Fault, NODES, NodeHealth};
+use crate::cluster::{BootDisk, ClusterEvent, ClusterHandle, Fault, NODES};
 use crate::machine::clock;
+use crate::machine::disk_errors::DiskError;
 use crate::report::RunReport;
 use crate::trace;
 
@@ -74,13 +75,10 @@ impl World {
         self.report.borrow_mut().count(name, 1);
     }
 
-    /// Returns whether a promise was broken, or this known defect has shown.
-    pub fn has_found(&self, known_defect: Option<&str>) -> bool {
+    /// Returns whether a promise was broken.
+    pub fn has_violation(&self) -> bool {
         self.collect_findings();
-
-        let report = self.report.borrow();
-        !report.violations.is_empty()
-            || known_defect.is_some_and(|name| report.known_defects.contains_key(name))
+        !self.report.borrow().violations.is_empty()
     }
 
     /// Returns the result of the run.
@@ -111,12 +109,6 @@ impl World {
             let describe = || format!("{finding}\n{}", self.shorten_history(&finding.subjects));
             match finding.verdict {
                 Verdict::Excused(exception) => report.count(&format!("exception {exception:?}"), 1),
-                Verdict::Known(defect) => {
-                    report
-                        .known_defects
-                        .entry(format!("{defect:?}"))
-                        .or_insert_with(describe);
-                }
                 Verdict::Violation(_) => report.violations.push(describe()),
             }
         }
@@ -200,23 +192,22 @@ impl World {
                     BootDisk::Damaged(_) | BootDisk::Missing(_) => {
                         self.record(Incident::StoreLost(node, Store::Documents))
                     }
-                    BootDisk::Failing(_) => self.record(Incident::DiskError(node)),
+                    BootDisk::Failing(error) => {
+                        self.record(Incident::DiskError(node));
+                        if error != DiskError::Unreadable("documents") {
+                            self.record(Incident::JournalError(node));
+                        }
+                    }
                 }
 
                 self.set_down(node, false);
                 self.record(Incident::Up(node));
-
-                let health = self.cluster.health();
-                let is_stopping =
-                    |other: usize| self.is_down.get()[other] && health[other] != NodeHealth::Down;
-                if (0..NODES).any(is_stopping) {
-                    self.record(Incident::PeerStillStopping);
-                }
             }
             Fault::SetClock(_, seconds) => {
                 let error = Duration::from_secs(seconds.unsigned_abs());
                 self.record(Incident::WrongClock(error));
             }
+            Fault::Pause(_) => self.record(Incident::Pause),
             _ => self.record(Incident::Separation),
         }
     }

@@ -9,9 +9,11 @@
 //! |---|---|
 //! | `subject` | whom a record is about, and its key |
 //! | `record` | the times in a record, and what they end |
+//! | `idp_logout` | the logouts at external IdPs that may concern a missing session |
 //! | `intent` | durable notes about operations that may need a revocation |
 //! | `legacy` | the markers that release 0.3 reads and writes |
 
+mod idp_logout;
 mod intent;
 mod legacy;
 mod record;
@@ -24,16 +26,15 @@ use castor_proto::time::TicketTime;
 use castor_user::User;
 use tokio::task::JoinSet;
 
+use super::tombstone::MAX_TOMBSTONE_LIFETIME_MS;
 use super::{Replica, Session, TicketError, Tickets};
 use record::{MAX_CLOCK_ERROR_MS, Record, TimeSource};
 
+pub use idp_logout::IdpLogoutKind;
 pub use intent::Intent;
 pub use legacy::REVOCATION_FEATURE;
 pub use record::{CLOCK_SKEW_MS, CredentialKind, LoginStamp};
 pub use subject::RevocationSubject;
-
-/// Nodes refuse entries that expire in more than 400 days.
-const MAX_RECORD_LIFETIME_MS: u64 = 398 * 86_400_000;
 
 /// How many records are written concurrently. Each waits for every peer.
 const MAX_CONCURRENT_WRITES: usize = 256;
@@ -53,6 +54,8 @@ pub struct WrittenRevocation {
     source: TimeSource,
     /// Whether every node has it, and no restore can undo it.
     pub is_confirmed: bool,
+    /// Whether it is not safely on disk, while a journal may have what it ends.
+    pub may_be_undone: bool,
 }
 
 /// The result of comparing all sessions with the records.
@@ -110,6 +113,7 @@ impl Replica {
         let expiry = self.record_expiry(lifetime_ms);
 
         let mut is_confirmed = true;
+        let mut may_be_undone = false;
         for batch in revocation.subjects.chunks(MAX_CONCURRENT_WRITES) {
             let mut writes = JoinSet::new();
             for (subject, credentials) in batch {
@@ -128,11 +132,13 @@ impl Replica {
                         replica.advance_legacy_markers(markers)
                     );
                     marked?;
-                    Ok::<_, TicketError>(written?.missing == 0)
+                    Ok::<_, TicketError>(written?)
                 });
             }
             for result in writes.join_all().await {
-                is_confirmed &= result?;
+                let written = result?;
+                is_confirmed &= written.missing == 0;
+                may_be_undone |= self.may_be_undone(&written);
             }
         }
 
@@ -140,6 +146,7 @@ impl Replica {
             time,
             source,
             is_confirmed: is_confirmed && self.is_fully_connected(),
+            may_be_undone,
         })
     }
 
@@ -179,6 +186,12 @@ impl Replica {
         let records = subjects.filter_map(|subject| self.read_record(&subject));
         let times = records.filter_map(|record| record.time(credentials));
         times.max().unwrap_or_default()
+    }
+
+    /// Returns when the sessions of all users were last revoked.
+    pub(super) fn find_general_revocation(&self) -> Option<TicketTime> {
+        self.read_record(&RevocationSubject::Everybody)?
+            .time(CredentialKind::SESSIONS)
     }
 
     /// Returns a number that grows whenever a stored session may have become revoked. It is 0 until
@@ -231,7 +244,7 @@ impl Replica {
         now + lifetime_ms
             .max(longest_ms)
             .saturating_add(MAX_CLOCK_ERROR_MS)
-            .min(MAX_RECORD_LIFETIME_MS)
+            .min(MAX_TOMBSTONE_LIFETIME_MS)
     }
 
     fn find_records(&self, user: &User) -> impl Iterator<Item = Record> {
@@ -254,6 +267,10 @@ impl Replica {
 impl Tickets {
     /// Returns whether a record ends a session, with its tickets and tokens.
     pub fn is_revoked(&self, session: &Session) -> bool {
+        if self.has_logged_out_at_idp(session) {
+            return true;
+        }
+
         let user = &session.tgt.principal;
         let stamp = session.effective_stamp();
 

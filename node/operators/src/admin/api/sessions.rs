@@ -112,9 +112,9 @@ pub(in crate::admin) async fn end(
     }
 }
 
-/// Returns an error response if a session could not be ended.
+/// Returns an error response if a session could not be ended, or may return.
 pub(crate) fn termination_error(ended: &TerminationResult) -> Option<Response> {
-    let message = ended.failure()?;
+    let message = ended.describe_shortfall()?;
     Some(error_response(StatusCode::SERVICE_UNAVAILABLE, message))
 }
 
@@ -125,6 +125,7 @@ fn termination_response(ended: &TerminationResult, user_exists: Option<bool>) ->
             ended: ended.sessions.len(),
             unconfirmed: ended.unconfirmed,
             revocation_confirmed: ended.revocation.map(|written| written.is_confirmed),
+            may_be_in_journal: ended.may_be_in_journal,
             more: ended.more,
             user_exists,
         })

@@ -11,7 +11,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use castor_api::doctor::{DifferenceKind, MissingSetting, NodeDifference, NodeInfo, NodeReport};
-use castor_api::journal::JournalState;
+use castor_api::journal::{JournalProblem, JournalState};
 use castor_config::schema::ResolvedSetting;
 use castor_config::{self as config, ConfigSources, LiveConfig};
 use castor_services::file::list_definitions;
@@ -46,6 +46,7 @@ pub(super) struct DetailedDigests {
     #[serde(rename = "silent")]
     pub(super) voting_delay_secs: u64,
     pub(super) journal: JournalState,
+    pub(super) journal_problems: Vec<JournalProblem>,
 }
 
 /// This node's copy of the data that must be the same on all nodes.
@@ -141,6 +142,7 @@ impl SharedConfig {
             overridden: BTreeMap::new(),
             voting_delay_secs: 0,
             journal: JournalState::Unknown,
+            journal_problems: Vec::new(),
         }
     }
 

@@ -98,11 +98,12 @@ impl Doctor {
             let doctor = served.clone();
             async move {
                 let delay = doctor.voting_delay_secs().await;
-                let journal = session_journal::query_state(&doctor.replication).await;
+                let journal = session_journal::query(&doctor.replication).await;
                 let digests = castor_util::blocking::spawn(move || doctor.detailed_digests()).await;
                 let mut digests = digests.unwrap_or_default();
                 digests.voting_delay_secs = delay;
-                digests.journal = journal;
+                digests.journal = journal.state;
+                digests.journal_problems = journal.problems;
                 digests
             }
         });
@@ -485,18 +486,23 @@ pub(crate) async fn cluster_diagnostics(admin: &Admin) -> Result<ClusterDiagnost
         .collect();
     let local = (
         doctor.replication.node().to_string(),
-        session_journal::query_state(&doctor.replication).await,
+        session_journal::query(&doctor.replication).await.state,
     );
     let journals = responses
         .iter()
         .map(|(node, digests)| (node.clone(), digests.journal));
     let journals = journals.chain([local]).collect();
+    let peer_journal_problems = responses
+        .iter()
+        .map(|(node, digests)| (node.clone(), digests.journal_problems.clone()))
+        .collect();
     let diagnostics =
         castor_util::blocking::spawn(move || doctor.collect_diagnostics(responses)).await?;
 
     Ok(ClusterDiagnostics {
         voting_delays,
         journals,
+        peer_journal_problems,
         voters: needs_voters.then(|| admin.list_voters()),
         status: admin.health.status().await,
         sign_ins: login_address_stats(&admin.sessions).await,

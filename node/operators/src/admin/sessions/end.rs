@@ -1,10 +1,12 @@
 //! Ends the sessions that a filter selects.
 //!
 //! A filter for whole users also writes a revocation record, which reaches the sessions that this
-//! node does not have. Any other filter ends only what the search finds.
+//! node does not have. Any other filter ends only what the search finds, and so cannot reach the
+//! sessions in a journal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{MAX_SESSION_LIMIT, SessionFilter, SessionManager, SessionSelection};
 use crate::admin::AdminError;
@@ -18,6 +20,24 @@ use castor_sso::slo::LogoutOrigin;
 
 /// Limits the requests that end sessions, because they keep running after the client disconnects.
 pub(super) const MAX_CONCURRENT_TERMINATIONS: usize = 4;
+
+/// How long a search waits for sessions that are being restored.
+const MAX_RESTORE_WAIT: Duration = Duration::from_secs(5);
+
+/// Why a journal that has not been restored may bring back matching sessions.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+enum RestoreRisk {
+    #[error(
+        "a journal is waiting, and the revocation could not be written to it. A restart may undo it: \
+         see castor status, and run this again after the repair"
+    )]
+    NotDurable,
+    #[error(
+        "a journal is waiting to be restored, and its sessions cannot be searched. Run this again after the restore, or end all \
+         sessions of a user with --user alone, or of all users with --older-than 0"
+    )]
+    NotSearched,
+}
 
 /// A session that was ended.
 #[derive(Debug)]
@@ -35,9 +55,12 @@ pub struct TerminationResult {
     pub(crate) unconfirmed: usize,
     /// The record that ends the sessions which this node does not have, if the filter has one.
     pub(crate) revocation: Option<WrittenRevocation>,
+    /// Whether matching sessions may return if the clocks turn out to have been ahead.
+    pub(crate) may_be_in_journal: bool,
     /// More sessions match than the limit allows.
     pub more: bool,
     failure: Option<TicketError>,
+    restore_risk: Option<RestoreRisk>,
 }
 
 impl TerminationResult {
@@ -47,6 +70,17 @@ impl TerminationResult {
         Some(match self.sessions.len() {
             1 => format!("{error}; 1 session was ended before"),
             ended => format!("{error}; {ended} sessions were ended before"),
+        })
+    }
+
+    /// Like [`Self::failure`], but also if a restore may bring back matching sessions. Repeating the
+    /// request at once does not help against that.
+    pub(crate) fn describe_shortfall(&self) -> Option<String> {
+        self.failure().or_else(|| {
+            let risk = self.restore_risk.filter(|_| !self.more)?;
+            Some(format!(
+                "the matching sessions in the cluster have ended, but {risk}"
+            ))
         })
     }
 
@@ -94,6 +128,13 @@ impl SessionManager {
         };
         let record = written.ok().flatten();
 
+        if !selects_whole_users(filter) && filter.handle.is_none() {
+            self.tickets
+                .wait_for_late_restore(MAX_RESTORE_WAIT, |_| true)
+                .await;
+        }
+        let was_restore_pending = self.tickets.is_restore_pending();
+
         // The user may already have logged in again.
         let found = self.find(filter, SessionSelection::Any).await?;
         let older = found.sessions.into_iter().filter(|session| {
@@ -112,6 +153,14 @@ impl SessionManager {
         };
         let reaped = self.revoker.reap(older.collect(), &origin).await;
 
+        let revocation = record.filter(|_| sessions.is_some() || filter.accounts.is_some());
+        let has_found_all = filter.handle.is_some() && !reaped.sessions.is_empty();
+        let restore_risk = match revocation {
+            Some(record) => record.may_be_undone.then_some(RestoreRisk::NotDurable),
+            None if reaped.may_be_undone => Some(RestoreRisk::NotDurable),
+            None => (was_restore_pending && !has_found_all).then_some(RestoreRisk::NotSearched),
+        };
+
         let ring = self.handle.keyring();
         let unconfirmed = reaped
             .sessions
@@ -125,9 +174,13 @@ impl SessionManager {
                     notified_services: session.notified_services,
                 })
                 .collect(),
-            revocation: record.filter(|_| sessions.is_some() || filter.accounts.is_some()),
+            revocation,
+            may_be_in_journal: revocation.is_none()
+                && !has_found_all
+                && self.tickets.is_downtime_in_doubt(),
             more: found.more,
             failure: reaped.failure.or(written.err()),
+            restore_risk,
         })
     }
 

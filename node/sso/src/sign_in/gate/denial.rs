@@ -65,6 +65,9 @@ pub enum Denial {
     /// The token has expired or was revoked.
     #[error("its grant has ended")]
     GrantEnded,
+    /// The session or grant is unknown, but a journal may still have it.
+    #[error("its session may be in a journal that has not been restored yet")]
+    RestorePending,
     /// A refresh token was used again after its rotation.
     #[error("the refresh token was reused after rotation, so all tokens of its grant are revoked")]
     TokenReused,
@@ -90,6 +93,7 @@ impl Denial {
         matches!(
             self,
             Self::SourceDown
+                | Self::RestorePending
                 | Self::Hook(HookStop::Failed(_))
                 | Self::Cluster(TicketError::Unavailable | TicketError::Full)
         )
@@ -121,7 +125,7 @@ impl Denial {
             | Self::Cluster(TicketError::SessionEnded) => RefusalReason::SessionEnded,
             Self::Cluster(TicketError::Full) => RefusalReason::Full,
             Self::Cluster(TicketError::SessionLimit) => RefusalReason::TooManySessions,
-            Self::SourceDown | Self::Cluster(TicketError::Unavailable) => {
+            Self::SourceDown | Self::RestorePending | Self::Cluster(TicketError::Unavailable) => {
                 RefusalReason::Unavailable
             }
             Self::Cluster(TicketError::TooLarge | TicketError::Field(_)) => RefusalReason::TooLarge,

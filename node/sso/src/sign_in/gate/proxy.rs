@@ -7,7 +7,7 @@ use castor_proto::ticket::TicketId;
 
 use super::authorize::{AuthorizationPurpose, accepts_session, authorize};
 use super::hook::{HookCall, needs_service_hook, run_service_hook};
-use super::session::{GrantSessions, find_grant_sessions};
+use super::session::{GrantSessions, allow_for_restore, find_grant_sessions};
 use super::{Authorized, ConsumedTicket, Denial, TicketDestination};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, IssuedPgt, ProxySession, TicketError};
@@ -58,17 +58,18 @@ pub async fn find_proxy_grant(
     context: &RequestContext<'_>,
     id: &TicketId,
 ) -> Result<ProxyGrant, Denial> {
-    let ticket = context
-        .sso
-        .tickets
-        .find_pgt(id, context.retry_mode())
-        .await?
-        .ok_or(Denial::SESSION_ENDED)?;
-    let sessions = find_grant_sessions(context, ticket.session).await?;
-    if sessions.is_browser_idle {
-        return Err(Denial::SESSION_ENDED);
-    }
-    Ok(ProxyGrant { ticket, sessions })
+    let tickets = &context.sso.tickets;
+    let find = async {
+        let ticket = tickets.find_pgt(id, context.retry_mode()).await?;
+        let ticket = ticket.ok_or(Denial::SESSION_ENDED)?;
+
+        let sessions = find_grant_sessions(context, ticket.session).await?;
+        if sessions.is_browser_idle {
+            return Err(Denial::SESSION_ENDED);
+        }
+        Ok(ProxyGrant { ticket, sessions })
+    };
+    allow_for_restore(|| tickets.is_pgt_awaited(id), find).await
 }
 
 impl ProxyGrant {

@@ -77,6 +77,25 @@ pub(super) struct GrantSessions {
     pub(super) is_browser_idle: bool,
 }
 
+/// Runs the check of a token or a proxy-granting ticket. Clients discard a credential that has ended,
+/// so the denial is temporary while the credential `is_awaited` from a late restore.
+pub(super) async fn allow_for_restore<T>(
+    is_awaited: impl Fn() -> bool,
+    check: impl Future<Output = Result<T, Denial>>,
+) -> Result<T, Denial> {
+    // A restore may finish, or become known, during the check.
+    let was_awaited = is_awaited();
+
+    check.await.map_err(|denial| {
+        let has_ended = denial == Denial::SESSION_ENDED || denial == Denial::GrantEnded;
+        if has_ended && (was_awaited || is_awaited()) {
+            Denial::RestorePending
+        } else {
+            denial
+        }
+    })
+}
+
 /// Finds both sessions, starting from the key in the credential.
 pub(super) async fn find_grant_sessions(
     context: &RequestContext<'_>,

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::account::{has_same_attributes, reload_attributes};
 use super::authorize::{AuthorizationPurpose, Authorized, authorize};
 use super::create::create_offline_session;
-use super::session::{GrantSessions, find_grant_sessions};
+use super::session::{GrantSessions, allow_for_restore, find_grant_sessions};
 use super::{Denial, GATE_FEATURE};
 use crate::sign_in::request::RequestContext;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{
-    ClaimRequest, ConsumeOutcome, GrantId, RefreshOutcome, TicketError, TicketRejection,
+    ClaimRequest, ConsumeOutcome, GrantHint, GrantId, RefreshOutcome, TicketError, TicketRejection,
 };
 use castor_services::RegisteredService;
 use castor_services::oidc::{
@@ -166,6 +166,33 @@ pub struct PresentedToken<'a> {
     pub expires_at: Option<TicketTime>,
 }
 
+impl PresentedToken<'_> {
+    /// Returns whether the token has expired, or its grant was revoked.
+    fn has_ended(&self, context: &RequestContext<'_>) -> bool {
+        let tickets = &context.sso.tickets;
+        tickets.is_grant_revoked(self.grant.key)
+            || self
+                .expires_at
+                .is_some_and(|expiry| expiry <= tickets.now())
+    }
+
+    /// Returns whether a late restore may still make the token valid.
+    fn is_awaited(&self, context: &RequestContext<'_>, client: &ActiveClient) -> bool {
+        let is_current = |origin| client.check_generation(context, origin).is_ok();
+
+        context
+            .sso
+            .tickets
+            .is_session_awaited(self.grant.session, has_offline_scope(self.scopes))
+            && !self.has_ended(context)
+            && self.origin.is_none_or(is_current)
+    }
+}
+
+fn has_offline_scope(scopes: &[String]) -> bool {
+    scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
+}
+
 /// Proof that a client may receive tokens for a user now.
 #[non_exhaustive]
 pub struct AuthorizedGrant {
@@ -248,9 +275,7 @@ impl<'a> TokenUse<'a> {
         token: PresentedToken<'_>,
     ) -> Result<(GrantSessions, TokenOrigin), Denial> {
         let (sso, now) = (self.context.sso, self.context.sso.tickets.now());
-        if sso.tickets.is_grant_revoked(token.grant.key)
-            || token.expires_at.is_some_and(|expiry| expiry <= now)
-        {
+        if token.has_ended(self.context) {
             self.user = sso.tickets.session_owner(token.grant.session);
             return Err(Denial::GrantEnded);
         }
@@ -378,7 +403,7 @@ impl<'a> TokenUse<'a> {
         }
         let lifetime = client.refresh_token_lifetime_ms(self.context);
         // A login while Duo is down must not last for weeks.
-        if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
+        if has_offline_scope(scopes)
             && client.settings.permits(OFFLINE_ACCESS)
             && tickets.supports_offline_access()
             && !claimed
@@ -420,9 +445,14 @@ impl<'a> TokenUse<'a> {
             .describe_rejected(code, rejection)
             .await
             .and_then(|details| details.user);
-        // The code has leaked, so revoke its tokens too (RFC 6749, 4.1.2).
-        if rejection == TicketRejection::AlreadyUsed {
-            match tickets.revoke_by_code(code).await {
+
+        // The code has leaked, so revoke its tokens too (RFC 6749, 4.1.2). Journals do not record
+        // which codes were used.
+        let may_have_grant =
+            rejection == TicketRejection::Forgotten && tickets.may_restore_tickets();
+        if rejection == TicketRejection::AlreadyUsed || may_have_grant {
+            let lifetime_ms = self.client.refresh_token_lifetime_ms(self.context);
+            match tickets.revoke_by_code(code, lifetime_ms).await {
                 Ok(()) => self.audit_revocation("its code was used again"),
                 Err(error) => {
                     tracing::warn!(%error, "the tokens of a reused authorization code could not be revoked")
@@ -503,7 +533,8 @@ pub async fn refresh<'a>(
     number: u64,
 ) -> Result<AuthorizedGrant, Denial> {
     let mut token_use = TokenUse::new(context, client);
-    let result = token_use.refresh(token, number).await;
+    let check = token_use.refresh(token, number);
+    let result = allow_for_restore(|| token.is_awaited(context, client), check).await;
     token_use.audit(AuditAction::TokensNotCreated, result)
 }
 
@@ -518,11 +549,13 @@ pub async fn authorize_access_token<'a>(
     token: PresentedToken<'a>,
 ) -> Result<AuthorizedGrant, Denial> {
     let mut token_use = TokenUse::new(context, client);
-    let result = token_use.authorize(token, false).await;
+    let check = token_use.authorize(token, false);
+    let result = allow_for_restore(|| token.is_awaited(context, client), check).await;
     Ok(token_use.audit(AuditAction::TokenRefused, result)?.0)
 }
 
-/// Revokes a grant and all its tokens at the request of its client.
+/// Revokes a grant and all its tokens at the request of its client. `scopes` are those of the
+/// presented token.
 ///
 /// # Errors
 /// Fails if the cluster cannot store the revocation. The tokens then remain valid.
@@ -530,16 +563,27 @@ pub async fn revoke(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     grant: GrantId,
+    scopes: &[String],
 ) -> Result<(), TicketError> {
     let mut token_use = TokenUse::new(context, client);
+    let mut hint = GrantHint {
+        is_offline: false,
+        lifetime_ms: 0,
+    };
+
     // A client credentials token has no session.
     if grant.session != grant.key {
         token_use.user = find_grant_sessions(context, grant.session)
             .await
             .ok()
             .map(|sessions| sessions.original.tgt.principal.name.into());
+        hint.is_offline = has_offline_scope(scopes);
+        if hint.is_offline || client.settings.grants.contains(&GrantType::RefreshToken) {
+            hint.lifetime_ms = client.refresh_token_lifetime_ms(context);
+        }
     }
-    context.sso.tickets.end_grant(grant).await?;
+
+    context.sso.tickets.end_grant(grant, hint).await?;
     token_use.audit_revocation("revoked by the client");
     Ok(())
 }
@@ -564,7 +608,7 @@ pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, cl
                 .is_some_and(|service| service.client_id() == Some(client_id))
                 && let Ok(code) = TicketId::parse(&visit.ticket)
             {
-                ended = ended.and(tickets.revoke_by_code(&code).await);
+                ended = ended.and(tickets.revoke_by_code(&code, 0).await);
             }
         }
         if let Err(error) = ended {
@@ -618,18 +662,13 @@ pub fn authorize_client_token(
     token: PresentedToken<'_>,
     issued_at: TicketTime,
 ) -> Result<AuthorizedClient, Denial> {
-    let tickets = &context.sso.tickets;
     let origin = token.origin.unwrap_or(TokenOrigin {
         service: client.service.id,
         issued_at,
         date: None,
         is_session_outdated: false,
     });
-    let result = if tickets.is_grant_revoked(token.grant.key)
-        || token
-            .expires_at
-            .is_none_or(|expiry| expiry <= tickets.now())
-    {
+    let result = if token.expires_at.is_none() || token.has_ended(context) {
         Err(Denial::GrantEnded)
     } else {
         client

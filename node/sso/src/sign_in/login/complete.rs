@@ -202,6 +202,8 @@ async fn reuse_or_create_session(
     let created = create_session(context, new_session, current.as_ref(), destination).await?;
     if let Some(old) = current {
         replace_session(context, old, &created.session).await;
+    } else if let Some(id) = cookie.id_for_logout() {
+        replace_missing_session(context, id).await;
     }
     Ok(created)
 }
@@ -251,12 +253,7 @@ async fn replace_session(
         .is_same_account(&new_session.tgt.principal);
     let (mut visited, unacknowledged) = match tickets.replace_session(&old_session.id).await {
         Ok(replaced) => replaced,
-        Err(error) => {
-            // Log reference: tickets/session-limit | The node is temporarily unable to serve | None, or run
-            // `castor sessions end --user NAME`
-            tracing::warn!(%error, "a replaced session could not be ended; it will expire");
-            return;
-        }
+        Err(error) => return log_failed_replacement(error),
     };
     let owner = &old_session.tgt.principal.name;
     let message = format!("{} replaced by a newer session", old_session.id.masked());
@@ -287,6 +284,27 @@ async fn replace_session(
         principal: Some(old_session.tgt.principal.clone()),
         ..session_end(context.client, &old_session.id, SessionEndReason::Replaced)
     });
+}
+
+/// Ends the session of the old cookie, which an absent node or a journal may have. Its user is
+/// unknown, so the new session inherits nothing.
+async fn replace_missing_session(context: &RequestContext<'_>, id: &TicketId) {
+    match context.sso.tickets.replace_missing_session(id).await {
+        Ok(visited) if visited.is_empty() => {}
+        Ok(visited) => {
+            context.sso.slo.notify(SessionEnd {
+                visited,
+                ..session_end(context.client, id, SessionEndReason::Replaced)
+            });
+        }
+        Err(error) => log_failed_replacement(error),
+    }
+}
+
+fn log_failed_replacement(error: TicketError) {
+    // Log reference: tickets/session-limit | The node is temporarily unable to serve | None, or run
+    // `castor sessions end --user NAME`
+    tracing::warn!(%error, "a replaced session could not be ended; it will expire");
 }
 
 /// Describes an earlier authentication that has no session to limit its lifetime.

@@ -4,27 +4,51 @@ use castor_proto::delta::Entry;
 use castor_proto::journal::{JournalHeader, RestorePolicy, RestoreStage};
 
 use crate::config::{MS, Micros};
-use crate::journal::salvage::Salvage;
-use crate::{Engine, FoundJournal, JournalSection, RestoreStatus, SkipReason};
+use crate::{Engine, FoundJournal, JournalSection, RestoreStatus, SkipReason, StoredJournal};
 
 /// A restore gives up on a disk that is stalled for this long.
 const READ_TIMEOUT: Micros = 30_000 * MS;
 
 impl Engine {
     pub(in crate::journal) fn on_journal_opened(&mut self, found: FoundJournal) {
-        if found == FoundJournal::DiscardOrder {
-            self.raise_restore_policy(RestorePolicy::Discard);
-            self.journal.restore.status = Some(RestoreStatus::Skipped(SkipReason::Discarded));
-            self.report_restore();
+        let mut stored = StoredJournal {
+            header: JournalHeader::default(),
+            archive: None,
+            has_lost_archive: false,
+            has_entries: false,
+            is_complete: true,
+        };
+        match found {
+            FoundJournal::Journal(found) => stored = *found,
+            FoundJournal::Nothing => {}
+            FoundJournal::Damaged => self.record_damage(),
+            FoundJournal::Unreadable(error) => {
+                self.journal.writer.on_open_failed(error, self.now.mono);
+                return self.on_journal_unreadable();
+            }
+            FoundJournal::DiscardOrder => {
+                self.raise_restore_policy(RestorePolicy::Discard);
+                self.journal.restore.status = Some(RestoreStatus::Skipped(SkipReason::Discarded));
+                self.report_restore();
+            }
         }
-        if matches!(found, FoundJournal::Header(_)) {
-            self.journal.writer.salvage = Salvage::Due;
+
+        let has_lost_header = !stored.is_complete && stored.header == JournalHeader::default();
+        if has_lost_header || stored.has_lost_archive {
+            self.record_damage();
         }
-        self.journal.writer.on_opened(match found {
-            FoundJournal::Header(header) => header,
-            FoundJournal::Nothing | FoundJournal::DiscardOrder => JournalHeader::default(),
-        });
+
+        // A rewrite was interrupted. Its entries are better than none, if an operator wants them.
+        if stored.has_entries && stored.header.contents.is_none() {
+            stored.header.contents = Some(self.describe_anonymous(stored.header.serving_since));
+            stored.is_complete = false;
+        }
+
+        self.journal.writer.on_opened(stored);
         self.journal.restore.header = self.journal.writer.inherited.clone();
+        if self.journal.restore.policy == RestorePolicy::Discard {
+            self.journal.writer.archive.discard_all();
+        }
     }
 
     /// Offers the journal once it records this process's start. The peers then add the process to
@@ -101,10 +125,20 @@ impl Engine {
         }
     }
 
+    pub(in crate::journal) fn on_journal_damaged(&mut self) {
+        match self.journal.restore.loading.take() {
+            Some(JournalSection::Revocations) => self.journal.writer.set_aside(false),
+            Some(JournalSection::Sessions) => self.record_damage(),
+            None => return,
+        }
+        self.journal.writer.invalidate();
+        self.on_journal_unreadable();
+    }
+
     pub(in crate::journal) fn on_journal_unreadable(&mut self) {
         match self.journal.restore.stage {
             RestoreStage::Opening | RestoreStage::Waiting | RestoreStage::LoadingRevocations => {
-                self.discard_journal(SkipReason::Unreadable);
+                self.withdraw_journal(SkipReason::Unreadable);
                 self.set_restore_stage(RestoreStage::Waiting);
             }
             RestoreStage::LoadingSessions => self.finish_loading(),

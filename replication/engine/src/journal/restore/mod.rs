@@ -2,7 +2,8 @@
 //!
 //! Each node decides about its own journal, so the nodes need not agree. A node first loads the
 //! revocations, which is always safe, and fetches those of its peers. Only then does it load
-//! sessions. A failure at any step therefore loses sessions at worst, and never revives one.
+//! sessions. A failure at any step therefore never revives one. A journal that is not restored here
+//! is set aside for a late restore; see [`super::archive`].
 
 mod closed_set;
 mod downtime;
@@ -26,8 +27,12 @@ pub(super) struct Restore {
     pub(super) stage: RestoreStage,
     pub(super) status: Option<RestoreStatus>,
     pub(super) waiting_since: Micros,
+    /// Since when a majority of the members has offered its journals.
+    majority_since: Option<Micros>,
     started_at: Micros,
-    policy: RestorePolicy,
+    pub(super) policy: RestorePolicy,
+    /// Whether a peer was already serving, or an earlier engine in this process.
+    pub(super) has_donors: bool,
     /// The header that this node offers. It stays valid after a disk failure, once the revocations
     /// are in memory.
     header: JournalHeader,
@@ -49,8 +54,10 @@ impl Restore {
             stage: RestoreStage::Opening,
             status: None,
             waiting_since: now,
+            majority_since: None,
             started_at: now,
             policy: RestorePolicy::Wait,
+            has_donors: false,
             header: JournalHeader::default(),
             loading: None,
             merged: BTreeSet::new(),
@@ -153,19 +160,20 @@ impl Engine {
         }
     }
 
-    /// Discards the journal's sessions, because a peer serves (rule J6). If all donors are lost, the
-    /// node takes part in a restore like one without a journal.
+    /// Sets the journal aside, because a peer serves (rule J6). If all donors are lost, the node
+    /// takes part in a restore like one without a journal.
     pub(crate) fn yield_to_donors(&mut self) {
         if !self.config.has_journal || self.journal.is_active() {
             return;
         }
         let restore = &mut self.journal.restore;
         restore.policy = RestorePolicy::Wait;
+        restore.has_donors = true;
         restore.is_out_of_memory = false;
         if std::mem::take(&mut restore.has_estimated_time) {
             self.clock.withdraw();
         }
-        self.discard_journal(SkipReason::PeerIsServing);
+        self.withdraw_journal(SkipReason::PeerIsServing);
         self.set_restore_stage(self.journal.restore.stage.min(RestoreStage::Waiting));
         self.poll_journal();
     }
@@ -213,6 +221,10 @@ impl Engine {
 
     /// Refused once a node has begun to load sessions, because they cannot be unloaded.
     pub(crate) fn discard_journals(&mut self, command_id: u64) {
+        if self.restore_stage() == Some(RestoreStage::Active) {
+            return self.discard_archives(command_id);
+        }
+
         let succeeded = self
             .restore_stage()
             .is_some_and(|stage| stage < RestoreStage::Merged)
@@ -220,6 +232,7 @@ impl Engine {
             && !self.has_peer_in(RestoreStage::Active..);
         if succeeded {
             self.raise_restore_policy(RestorePolicy::Discard);
+            self.journal.writer.may_delete = self.journal.writer.open_error.is_some();
             self.update_restore_policy();
             self.poll_journal();
         }

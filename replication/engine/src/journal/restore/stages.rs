@@ -7,7 +7,6 @@ use castor_proto::journal::{RestorePolicy, RestoreStage};
 use castor_proto::time::TicketTime;
 
 use super::closed_set;
-use super::downtime::{self, HostReading};
 use crate::config::{MS, Micros};
 use crate::membership::peers::Peer;
 use crate::timers::Timer;
@@ -23,24 +22,52 @@ impl Engine {
             let at = self.now.mono + LOGOUT_DELIVERY_DELAY;
             self.timers.set(at, Timer::RestoredLogouts);
         }
-        restore.stage = stage;
+        let was_opening = std::mem::replace(&mut restore.stage, stage) == RestoreStage::Opening;
         // A read cannot be canceled, so ignore the rest of it.
         restore.loading = None;
+
+        if was_opening && stage != RestoreStage::Opening {
+            let is_due = |peer: &&Peer| peer.is_reachable() && !peer.inbound.started;
+            let due = self.peers.iter().filter(is_due);
+            for peer in due.map(|peer| peer.member.clone()).collect::<Vec<_>>() {
+                self.subscribe(&peer);
+            }
+        }
     }
 
     pub(super) fn update_restore_policy(&mut self) {
         let reported = self.offers().map(|(_, offer)| offer.policy).max();
         self.raise_restore_policy(reported.unwrap_or(RestorePolicy::Wait));
-        if self.now.mono >= self.journal.restore.waiting_since + self.config.restore_wait {
+
+        let restore = &self.journal.restore;
+        let is_majority_done = restore.majority_since.is_some_and(|since| {
+            self.now.mono >= since.max(restore.waiting_since) + self.config.majority_restore_wait
+        });
+        if is_majority_done || self.is_restore_wait_over() {
             self.raise_restore_policy(RestorePolicy::TimedOut);
         }
+
         let restore = &self.journal.restore;
         if restore.policy == RestorePolicy::Discard
             && (RestoreStage::Waiting..RestoreStage::LoadingSessions).contains(&restore.stage)
         {
-            self.discard_journal(SkipReason::Discarded);
+            self.withdraw_journal(SkipReason::Discarded);
+            self.journal.writer.archive.discard_all();
             self.set_restore_stage(RestoreStage::Skipped);
         }
+    }
+
+    fn is_restore_wait_over(&self) -> bool {
+        self.now.mono >= self.journal.restore.waiting_since + self.config.restore_wait
+    }
+
+    pub(in crate::journal) fn track_restore_majority(&mut self) {
+        if self.journal.is_active() {
+            return;
+        }
+        let has_majority = self.present_journals().len() > self.absent_members().len();
+        let since = &mut self.journal.restore.majority_since;
+        *since = has_majority.then(|| since.unwrap_or(self.now.mono));
     }
 
     pub(super) fn await_members(&mut self) {
@@ -49,18 +76,20 @@ impl Engine {
         if policy == RestorePolicy::Wait && !absent.is_empty() {
             return self.show_absent_members();
         }
+
         if let Err(problem) = self.resume_ticket_time() {
-            // Starting would replace the journal, and a clock that far ahead breaks most logins.
-            let patience = match problem {
-                ClockProblem::Behind => RestorePolicy::Wait,
-                ClockProblem::Ahead => RestorePolicy::TimedOut,
-            };
-            if policy <= patience {
+            // A clock that far ahead also breaks most logins.
+            let may_start = policy >= RestorePolicy::Proceed
+                || (problem == ClockProblem::Behind && self.is_restore_wait_over())
+                || self.estimate_from_archive().is_some();
+            if !may_start {
                 self.journal.restore.status = Some(RestoreStatus::WaitingForClock(problem));
                 return;
             }
-            self.discard_journal(SkipReason::Clock(problem));
+            self.resume_without_downtime();
+            self.withdraw_journal(SkipReason::Clock(problem));
         }
+
         if self.journal.restore.header.contents.is_some() {
             self.journal.restore.status = Some(RestoreStatus::Merging);
             self.set_restore_stage(RestoreStage::LoadingRevocations);
@@ -75,14 +104,17 @@ impl Engine {
         }
     }
 
+    /// Returns whether a node that has served before offers its journal.
+    pub(crate) fn has_journals_to_restore(&self) -> bool {
+        self.present_journals()
+            .values()
+            .any(|journal| journal.header.serving_since > TicketTime::ZERO)
+    }
+
     /// Shows whose journals this node waits for, unless the cluster is new.
     pub(super) fn show_absent_members(&mut self) {
-        let has_served = self
-            .present_journals()
-            .values()
-            .any(|journal| journal.header.serving_since > TicketTime::ZERO);
         let absent = self.absent_members();
-        if has_served && !absent.is_empty() {
+        if self.has_journals_to_restore() && !absent.is_empty() {
             self.journal.restore.status = Some(RestoreStatus::WaitingForJournals(absent));
         }
     }
@@ -98,34 +130,6 @@ impl Engine {
             |node: &&NodeName| !journals.contains_key(node) && !self.lacks_journal(node);
         let absent: BTreeSet<&NodeName> = remembered.chain(known).filter(is_absent).collect();
         absent.into_iter().cloned().collect()
-    }
-
-    /// Continues the ticket time of the newest journal, unless a peer has already chosen a time.
-    fn resume_ticket_time(&mut self) -> Result<(), ClockProblem> {
-        let journals = self.present_journals();
-        let contents = journals
-            .values()
-            .filter_map(|journal| journal.header.contents.as_ref());
-        let newest = contents.max_by_key(|contents| contents.written_at);
-        let Some(newest) = newest.filter(|_| !self.clock.is_agreed()) else {
-            return Ok(());
-        };
-        let hosts = self.offers().map(|(peer, offer)| HostReading {
-            time: offer.host_time + self.report_age_ms(peer),
-            uptime_ms: offer.uptime_ms + self.report_age_ms(peer),
-            written_wall: offer.header.contents.as_ref().map(|own| own.written_wall),
-        });
-        let hosts: Vec<HostReading> = hosts.chain([self.read_host()]).collect();
-        let chosen = self
-            .offers()
-            .filter_map(|(peer, _)| self.reported_time(peer));
-        let time = match chosen.max().filter(|time| *time >= newest.written_at) {
-            Some(time) => time,
-            None => downtime::estimate_ticket_time(newest, &hosts, self.config.tolerance_ms)?,
-        };
-        self.journal.restore.has_estimated_time = true;
-        self.adopt_ticket_time(time);
-        Ok(())
     }
 
     pub(super) fn merge_revocations(&mut self) {
@@ -197,7 +201,8 @@ impl Engine {
         self.report_restore();
     }
 
-    pub(super) fn discard_journal(&mut self, reason: SkipReason) {
+    /// Sets the journal aside, and no longer offers it to the restore at the start.
+    pub(super) fn withdraw_journal(&mut self, reason: SkipReason) {
         self.journal.writer.discard();
         let restore = &mut self.journal.restore;
         restore

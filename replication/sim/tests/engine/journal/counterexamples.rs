@@ -133,6 +133,7 @@ fn node_that_lost_its_donor_has_no_loadable_journal() {
     crash_all(&mut world);
     for node in [B, A] {
         start(&mut world, [node]);
+        world.run_for(SECOND);
         assert!(!is_live(&world, node, session));
         crash_all(&mut world);
     }
@@ -187,16 +188,19 @@ fn donor_names_the_newcomer_before_it_sends_sessions() {
 }
 
 #[test]
-fn journal_is_superseded_by_a_node_that_started_empty() {
-    assert_only_with("IgnoresSuccessor", || {
-        let (mut world, session) = start_cluster(2);
-        lose(&mut world, A);
-        crash_all(&mut world);
-        start(&mut world, [A]);
-        crash_all(&mut world);
-        start(&mut world, [A, B]);
-        is_live(&world, B, session)
-    });
+fn journal_is_superseded_by_a_node_whose_later_journal_is_incomplete() {
+    let (mut world, session) = start_cluster(2);
+    lose(&mut world, A);
+    crash_all(&mut world);
+    start(&mut world, [A]);
+    world.disks[A].state = DiskState::Full;
+    world.log_out(A, session);
+    crash_all(&mut world);
+
+    world.disks[A].state = DiskState::Healthy;
+    start(&mut world, [A, B]);
+    world.run_for(5 * SECOND);
+    assert!(!is_live(&world, B, session));
 }
 
 #[test]

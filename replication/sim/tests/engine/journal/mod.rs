@@ -1,6 +1,7 @@
-//! The session journal (rules J1 to J9).
+//! The session journal (rules J1 to J14).
 
 mod counterexamples;
+mod late;
 mod memory;
 mod restore;
 

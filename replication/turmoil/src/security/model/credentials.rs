@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::rules::APPLY_DELAY;
 use super::timeline::{Call, Episode, Incident, Store, Time, Timeline};
-use super::verdict::{Exception, KnownDefect, Promise, Verdict};
+use super::verdict::{Exception, Promise, Verdict};
 use super::{CredentialId, LoginId, NODES, UserId};
 
 /// How long the nodes may take to end the sessions of a user whom the users file disables.
@@ -63,7 +63,7 @@ pub enum Scope {
     Client,
     /// The tokens of a login. The replay of one of its authorization codes may end them.
     Tokens(LoginId),
-    /// This token. The replay of its authorization code must end it.
+    /// This token, because the client revokes it or replays its authorization code.
     Token(CredentialId),
 }
 
@@ -191,9 +191,9 @@ impl Credentials {
         }
 
         let episodes = timeline.episodes(worked_at, call.started);
-        let outages = episodes.filter(|episode| episode.has_lost_all_memory);
-        let mildest = outages.map(judge_loss_in_outage).min();
-        Some(mildest.unwrap_or(Verdict::Violation(Promise::SessionsLast)))
+        let mut outages = episodes.filter(|episode| episode.has_lost_all_memory);
+        let excuse = outages.find_map(|episode| excuse_loss_in_outage(episode, timeline));
+        Some(excuse.map_or(Verdict::Violation(Promise::SessionsLast), Verdict::Excused))
     }
 
     /// Judges a client that cannot redeem a fresh code, although it is enabled.
@@ -359,18 +359,14 @@ impl Revocation {
     }
 }
 
-/// Judges the loss of a session in an episode in which no node has kept it in memory.
-fn judge_loss_in_outage(episode: &Episode) -> Verdict {
-    let lost_journals: Vec<usize> = (0..NODES)
-        .filter(|node| episode.has_lost(*node, Store::Journal))
-        .collect();
-
-    match lost_journals[..] {
-        [] if episode.is_simple_outage() => Verdict::Violation(Promise::SessionsLast),
-        [] => Verdict::Known(KnownDefect::RestoreAbandoned),
-        [node] if episode.was_gone_before_the_others(node) => {
-            Verdict::Known(KnownDefect::OlderStateReplacesNewer)
-        }
-        _ => Verdict::Excused(Exception::RestoreLacksADisk),
-    }
+/// Returns why a session may be lost in an episode in which no node has kept it in memory. If all
+/// disks return intact, at any time and in any order, it may not.
+fn excuse_loss_in_outage(episode: &Episode, timeline: &Timeline) -> Option<Exception> {
+    let may_have_lost_a_logout = |node| {
+        episode.has_lost_needed_journal(node)
+            || episode.has_served_without_journal(node, &timeline.links)
+    };
+    (0..NODES)
+        .any(may_have_lost_a_logout)
+        .then_some(Exception::RestoreLacksADisk)
 }

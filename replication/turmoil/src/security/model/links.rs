@@ -33,6 +33,12 @@ impl Links {
         }
     }
 
+    /// Returns whether a node has become ready between `from` and `to`.
+    pub fn has_begun_to_serve(&self, node: usize, from: Time, to: Time) -> bool {
+        let mut periods = self.periods[node][node].iter();
+        periods.any(|(start, _)| (from..to).contains(start))
+    }
+
     /// Returns whether two nodes were in sync at `from`, and stayed linked until `to`.
     pub fn stayed_in_sync(&self, a: usize, b: usize, from: Time, to: Time) -> bool {
         let mut periods = self.periods[a][b].iter();

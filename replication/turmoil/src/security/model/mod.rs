@@ -21,7 +21,7 @@ use enrollments::Enrollments;
 use rules::Rules;
 pub use rules::{Document, Receipt, Rule, Write};
 pub use timeline::{Call, Incident, Store, Time, Timeline};
-pub use verdict::{Finding, KnownDefect, Promise, Subject, Verdict};
+pub use verdict::{Finding, Promise, Subject, Verdict};
 
 const NODES: usize = 3;
 

@@ -1,4 +1,4 @@
-//! Tests that the model tells violations from known defects and exceptions.
+//! Tests that the model tells violations from exceptions.
 
 use std::time::Duration;
 
@@ -206,26 +206,28 @@ fn offline_token_outlasts_a_logout_but_not_the_end_of_all_sessions() {
 }
 
 #[test]
-fn sessions_outlast_a_simple_outage() {
+fn sessions_outlast_an_outage_unless_a_needed_journal_is_lost() {
+    let lost = Verdict::Violation(Promise::SessionsLast);
+    let excused = Verdict::Excused(Exception::RestoreLacksADisk);
+
     for (further, verdict) in [
-        (None, Verdict::Violation(Promise::SessionsLast)),
-        (
-            Some(Incident::Separation),
-            Verdict::Known(KnownDefect::RestoreAbandoned),
-        ),
-        (
-            Some(Incident::DiskLost(1)),
-            Verdict::Excused(Exception::RestoreLacksADisk),
-        ),
+        (Incident::Separation, lost),
+        (Incident::DiskLost(0), lost),
+        (Incident::DiskLost(1), excused),
+        (Incident::JournalError(1), lost),
+        (Incident::JournalError(2), excused),
     ] {
         let (mut model, session) = start();
-        disturb(&mut model, 10, &ALL_DOWN);
-        disturb(&mut model, 20, further.as_slice());
-        disturb(&mut model, 20, &ALL_UP);
-        model.timeline.meet(seconds(40));
+        disturb(&mut model, 10, &ALL_DOWN[..1]);
+        disturb(&mut model, 30, &ALL_DOWN[1..]);
+        disturb(&mut model, 40, &[further]);
+        disturb(&mut model, 40, &ALL_UP);
+        let only_last_serves = [[false; 3], [false; 3], [false, false, true]];
+        model.timeline.links.set(seconds(50), only_last_serves);
+        model.timeline.meet(seconds(200));
 
-        model.refuse(session, &call(41, 0));
-        assert_eq!(take_verdicts(&mut model), [verdict]);
+        model.refuse(session, &call(201, 0));
+        assert_eq!(take_verdicts(&mut model), [verdict], "{further:?}");
     }
 }
 

@@ -14,8 +14,6 @@ pub type Time = Duration;
 
 /// A node that stopped this long before the others has been recorded as gone in their journals.
 const RECORDED_AS_GONE_AFTER: Duration = Duration::from_secs(10);
-/// Nodes that start within this time of each other wait for each other's journals.
-const BOOTS_TOGETHER_WITHIN: Duration = Duration::from_secs(45);
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -34,8 +32,6 @@ pub enum Incident {
     /// The node's process has ended, or has been told to.
     Down(usize),
     Up(usize),
-    /// A node has started while another one that was told to stop was still running.
-    PeerStillStopping,
     /// The node's disk was replaced.
     DiskLost(usize),
     /// The files of one store on the node's disk were damaged or deleted.
@@ -44,10 +40,14 @@ pub enum Incident {
     DiskReverted(usize, Time),
     /// The node's disk fails, but keeps its contents.
     DiskError(usize),
+    /// The same, and the error concerns the journal.
+    JournalError(usize),
     /// A host's clock is set, and is then wrong by this much.
     WrongClock(Duration),
-    /// Nodes cannot reach each other, because of a partition or a pause.
+    /// The links between the nodes change, or a node resumes.
     Separation,
+    /// A node is paused, and records nothing until it resumes.
+    Pause,
 }
 
 /// What a node keeps on its disk.
@@ -250,33 +250,45 @@ impl Episode {
         self.has(|incident| matches!(incident, Incident::WrongClock(error) if error > DAY))
     }
 
+    /// Returns whether the node has lost a journal that may have had the only copy of a logout.
+    pub fn has_lost_needed_journal(&self, node: usize) -> bool {
+        let first_up_at = self.times_of(Incident::Up(node)).first().copied();
+        let is_needed =
+            |time: Time| Some(time) != first_up_at || !self.was_gone_before_the_others(node);
+
+        let mut incidents = self.incidents.iter();
+        incidents
+            .any(|(time, incident)| incident.destroys(node, Store::Journal) && is_needed(*time))
+    }
+
+    /// Returns whether the node has served in a process that could not write its journal.
+    pub fn has_served_without_journal(&self, node: usize, links: &Links) -> bool {
+        let boots = self.times_of(Incident::Up(node));
+        let has_served = |booted_at: &Time| {
+            let next_boot = boots.iter().copied().find(|time| time > booted_at);
+            links.has_begun_to_serve(node, *booted_at, next_boot.unwrap_or(Time::MAX))
+        };
+        self.times_of(Incident::JournalError(node))
+            .iter()
+            .any(has_served)
+    }
+
     /// Returns whether the node stopped well before both others, and stayed down until they had
     /// stopped too. Their journals are then complete without its own.
-    pub fn was_gone_before_the_others(&self, node: usize) -> bool {
+    fn was_gone_before_the_others(&self, node: usize) -> bool {
         let Some(&down_at) = self.times_of(Incident::Down(node)).first() else {
             return false;
         };
         let up_at = self.times_of(Incident::Up(node)).first().copied();
 
         let mut others = (0..NODES).filter(|other| *other != node);
-        others.all(|other| {
-            let times = self.times_of(Incident::Down(other));
-            times.first().is_some_and(|&time| {
-                time >= down_at + RECORDED_AS_GONE_AFTER && up_at.is_none_or(|up_at| time < up_at)
+        !self.has(|incident| incident == Incident::Pause)
+            && others.all(|other| {
+                let times = self.times_of(Incident::Down(other));
+                times.first().is_some_and(|&time| {
+                    time >= down_at + RECORDED_AS_GONE_AFTER
+                        && up_at.is_none_or(|up_at| time < up_at)
+                })
             })
-        })
-    }
-
-    /// Returns whether all nodes stopped once, and then started together, with no other fault.
-    pub fn is_simple_outage(&self) -> bool {
-        let Some((downs, ups)) = self.incidents.split_at_checked(NODES) else {
-            return false;
-        };
-        let is_down = |(_, incident): &(Time, Incident)| matches!(incident, Incident::Down(_));
-        let is_timely_up = |(time, incident): &(Time, Incident)| {
-            matches!(incident, Incident::Up(_)) && *time <= ups[0].0 + BOOTS_TOGETHER_WITHIN
-        };
-
-        downs.iter().all(is_down) && ups.iter().all(is_timely_up)
     }
 }

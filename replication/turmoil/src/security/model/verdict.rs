@@ -6,7 +6,6 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Excused(Exception),
-    Known(KnownDefect),
     Violation(Promise),
 }
 
@@ -42,19 +41,6 @@ pub enum Exception {
     TicketTimesDiffer,
     ClockOffByDays,
     ServiceDisabledInTheFuture,
-}
-
-/// A defect of today's server. A run reports it, but does not fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum KnownDefect {
-    /// A node with a new or older disk starts first, and the others discard their sessions.
-    OlderStateReplacesNewer,
-    /// The nodes give up on a restore for good, although their journals are complete.
-    RestoreAbandoned,
-}
-
-impl KnownDefect {
-    pub const ALL: [Self; 2] = [Self::OlderStateReplacesNewer, Self::RestoreAbandoned];
 }
 
 /// What a finding and the lines of a history are about.
@@ -118,7 +104,7 @@ mod tests {
             ),
             Exception::RestoreLacksADisk => (
                 "If all nodes fail, and one that ran until the end loses its disk, all sessions \
-                 and offline tokens can be lost.",
+                 and offline tokens wait for an operator.",
                 Some(Exception::TicketTimesDiffer),
             ),
             Exception::TicketTimesDiffer => (

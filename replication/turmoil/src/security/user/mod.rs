@@ -95,6 +95,8 @@ pub struct User {
     last_accepted_code: Option<TotpCode>,
     /// How much more often than usual the user ends the other sessions.
     revocation_rate: usize,
+    /// Decides when the client revokes a token instead of using it.
+    token_revocations: Chance,
 }
 
 impl User {
@@ -104,6 +106,7 @@ impl User {
         Self {
             id,
             browser: Browser::new(Rc::clone(&world), http, Chance::new(seed, &name)),
+            token_revocations: Chance::new(seed, &format!("tokens of {name}")),
             name,
             world,
             sessions: Vec::new(),
@@ -168,7 +171,11 @@ impl User {
             (Action::Authorize, Some(session), _) => self.authorize(&session).await,
             (Action::Refresh, _, Some(token)) => {
                 self.call_userinfo(&token).await;
-                self.refresh(&token).await;
+                if self.token_revocations.percent(10) {
+                    self.revoke(&token).await;
+                } else {
+                    self.refresh(&token).await;
+                }
             }
             (Action::LogOut, Some(session), _) => self.log_out(&session).await,
             _ => drop(self.log_in(service).await),

@@ -161,6 +161,33 @@ impl User {
         false
     }
 
+    /// Revokes a refresh token (RFC 7009).
+    pub(super) async fn revoke(&mut self, token: &Held) {
+        let login = self.world.model().login_of(token.id);
+        let open = self
+            .world
+            .model()
+            .begin_revocation(Scope::Token(token.id), clock::elapsed());
+
+        self.browser.begin(None);
+        let request = build_client_request("revoke", &[("token", &token.secret)]);
+        let status = self
+            .browser
+            .send(request)
+            .await
+            .map(|response| response.status);
+        let action = format!("revokes token {} of login {login}", token.id);
+        self.note(Subject::Revocation(login), &action, &format!("{status:?}"));
+
+        let is_acknowledged = status.is_some_and(|status| status.is_success());
+        self.world
+            .model()
+            .end_revocation(open, &self.browser.call(), is_acknowledged);
+        if is_acknowledged {
+            self.world.count("tokens revoked");
+        }
+    }
+
     /// Uses the access token that came with a refresh token. It may have expired.
     pub(super) async fn call_userinfo(&mut self, token: &Held) {
         let mut request = HttpRequest::get(format!("{BASE_URL}/oidc/oidcProfile"));
@@ -184,11 +211,7 @@ impl User {
     }
 
     async fn request_tokens(&mut self, subject: Subject, grant: &[(&str, &str)]) -> TokenAnswer {
-        let client = [("client_id", "notes"), ("client_secret", NOTES_SECRET)];
-        let fields: Vec<_> = (grant.iter().chain(&client))
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-            .collect();
-        let request = HttpRequest::post_form(format!("{BASE_URL}/oidc/oidcAccessToken"), &fields);
+        let request = build_client_request("oidcAccessToken", grant);
 
         self.browser.begin(None);
         let response = self.browser.send(request).await;
@@ -207,4 +230,13 @@ impl User {
             }
         }
     }
+}
+
+/// Returns a POST with the client's credentials.
+fn build_client_request(endpoint: &str, fields: &[(&str, &str)]) -> HttpRequest {
+    let client = [("client_id", "notes"), ("client_secret", NOTES_SECRET)];
+    let fields: Vec<_> = (fields.iter().chain(&client))
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    HttpRequest::post_form(format!("{BASE_URL}/oidc/{endpoint}"), &fields)
 }

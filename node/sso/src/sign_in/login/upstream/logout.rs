@@ -18,7 +18,10 @@ use crate::sign_in::logout::{LogoutInitiator, end_session};
 use crate::sign_in::logout_page::LogoutOutcome;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
-use castor_upstream::{CallbackMessage, LOGOUT_PARAMETER, UpstreamError, UpstreamProvider};
+use castor_cluster::tickets::IdpLogoutKind;
+use castor_upstream::{
+    CallbackMessage, LOGOUT_PARAMETER, UpstreamError, UpstreamLogout, UpstreamProvider,
+};
 use castor_web::cookies::SessionCookie;
 use castor_web::pages::ErrorPageKind;
 use castor_web::{headers, prefetch};
@@ -101,6 +104,10 @@ pub(super) async fn handle_idp_logout_request(
             Err(error) => return render_ticket_error(context, error),
         }
     }
+    if let Some(refusal) = end_missing_sessions(context, &logout).await {
+        return refusal;
+    }
+
     match (logout.response, own_outcome) {
         (Some(reply), Some(outcome)) => {
             let destination = LogoutDestination::Response(encode_task(&title, reply));
@@ -116,6 +123,32 @@ pub(super) async fn handle_idp_logout_request(
             response
         }
     }
+}
+
+/// Records a logout for the sessions that this node may lack. Returns a response if that fails.
+async fn end_missing_sessions(
+    context: &RequestContext<'_>,
+    logout: &UpstreamLogout,
+) -> Option<Response> {
+    let tickets = &context.sso.tickets;
+    let kind = match logout.is_signed {
+        true if tickets.may_lack_tickets() => IdpLogoutKind::Signed,
+        false if tickets.is_restore_pending() => IdpLogoutKind::Unsigned,
+        _ => return None,
+    };
+
+    // Each record costs every node a write, so it counts like a login that is never finished.
+    let limiter = context.sso.upstreams.login_limiter();
+    if kind == IdpLogoutKind::Unsigned && !limiter.try_acquire(unshared_client_address(context), 0)
+    {
+        return Some(context.error_with_status(StatusCode::TOO_MANY_REQUESTS, ErrorPageKind::Busy));
+    }
+
+    let error = tickets
+        .record_idp_logout(&logout.aliases, kind)
+        .await
+        .err()?;
+    Some(render_ticket_error(context, error))
 }
 
 fn refuse_logout_request(

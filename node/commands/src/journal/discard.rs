@@ -7,36 +7,28 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow};
 use castor_api::journal::DiscardResponse;
 use castor_journal::{JournalError, JournalFolder};
-use clap::{Args, Subcommand};
+use clap::Args;
 
-use super::client::{AdminClient, NodeArgs};
-use super::source::ConfigSourceArgs;
-use super::{CommandError, CommandResult, preview, print, print_json};
+use crate::client::{AdminClient, NodeArgs};
+use crate::source::ConfigSourceArgs;
+use crate::{CommandError, CommandResult, preview, print, print_json};
 
-/// Manages the session journal. `castor status` shows its state.
+/// Gives up the sessions in the journals of all nodes.
+///
+/// On a serving cluster, it gives up the sessions that are set aside, deletes this node's journal
+/// if that cannot be opened, and ends this node's report of lost sessions.
+///
+/// While all nodes are stopped or wait to restore, it makes the cluster start without sessions. Use
+/// that after the hosts were reset to older disk images, whose journals would bring back sessions
+/// that have ended since. Run it on one node. A stopped node passes the order on when it starts
+/// together with its peers.
 #[derive(Debug, Args)]
-pub(super) struct JournalArgs {
-    #[command(subcommand)]
-    command: JournalCommand,
-}
-
-#[derive(Debug, Subcommand)]
-enum JournalCommand {
-    /// Discards the journals of all nodes, so that the cluster starts without sessions.
-    ///
-    /// Use it after the hosts were reset to older disk images, whose journals would bring back
-    /// sessions that have ended since. Run it on one node, while all nodes are stopped or wait to
-    /// restore. A stopped node passes the order on when it starts together with its peers.
-    #[command(after_help = "Examples:\n  castor journal discard\n  \
-        castor journal discard --config ./castor.toml --yes --json\n\n\
-        It ends no session of a running cluster. For that, use `castor sessions end --older-than 0`.\n\n\
-        Exit codes: 0 done, 1 failed, not confirmed, or refused because sessions are already being \
-        loaded or served, 2 usage or configuration error.")]
-    Discard(DiscardArgs),
-}
-
-#[derive(Debug, Args)]
-struct DiscardArgs {
+#[command(after_help = "Examples:\n  castor journal discard\n  \
+    castor journal discard --config ./castor.toml --yes --json\n\n\
+    It ends no session of a running cluster. For that, use `castor sessions end --older-than 0`.\n\n\
+    Exit codes: 0 done, 1 failed, not confirmed, or there is nothing to discard, 2 usage or \
+    configuration error.")]
+pub(super) struct DiscardArgs {
     #[command(flatten)]
     source: ConfigSourceArgs,
     /// Administration socket of a running node. With this option, the configuration is not read.
@@ -50,8 +42,7 @@ struct DiscardArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &JournalArgs) -> CommandResult {
-    let JournalCommand::Discard(args) = &args.command;
+pub(super) fn run(args: &DiscardArgs) -> CommandResult {
     if let Some(socket) = &args.socket {
         return discard_on_running_node(socket, args);
     }
@@ -72,13 +63,35 @@ pub(super) fn run(args: &JournalArgs) -> CommandResult {
 }
 
 fn discard_on_running_node(socket: &Path, args: &DiscardArgs) -> CommandResult {
-    confirm(socket, args)?;
     let node = NodeArgs::new(Some(socket.to_owned()), args.source.config.clone());
-    let response = AdminClient::new(&node)?.post("/admin/v1/journal/discard", String::new())?;
-    if args.json {
-        return print_json(&response);
+    let client = AdminClient::new(&node)?;
+    let status = client.status()?;
+
+    let has_started = status
+        .bootstrap
+        .as_ref()
+        .is_some_and(|bootstrap| bootstrap.done);
+    if has_started {
+        let problems = status.journal_problems().iter();
+        let mut warnings: Vec<String> = problems.map(|problem| problem.detail.clone()).collect();
+        warnings.push(
+            "this gives up all sessions and refresh tokens that have not been restored; the \
+             current ones stay"
+                .to_owned(),
+        );
+        preview::confirm(&warnings, args.yes)?;
+    } else {
+        confirm(socket, args)?;
     }
-    print("this node and the starting nodes that it reaches discard their journals\n")
+
+    let response = client.post("/admin/v1/journal/discard", String::new())?;
+    if args.json {
+        print_json(&response)
+    } else if has_started {
+        print("discarded the sessions that had not been restored\n")
+    } else {
+        print("this node and the starting nodes that it reaches discard their journals\n")
+    }
 }
 
 fn discard_on_stopped_node(path: &Path, args: &DiscardArgs) -> CommandResult {

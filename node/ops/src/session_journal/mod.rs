@@ -1,5 +1,8 @@
 //! Converts the state of the session journal to the status that the API reports.
 
+mod audit;
+mod problems;
+
 use castor_api::journal::{JournalInfo, JournalState, RestoreInfo, RestoreState};
 use castor_proto::ids::NodeName;
 use castor_proto::journal::JournalHealth;
@@ -7,6 +10,8 @@ use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::{JournalStatus, RestoreStatus, SkipReason};
 
 use crate::replica::micros_to_seconds;
+
+pub use audit::audit_late_restores;
 
 /// The component under which a faulty disk makes the node degraded.
 pub(crate) const DEGRADED_KEY: &str = "journal";
@@ -18,17 +23,22 @@ pub fn is_fault_line(line: &str) -> bool {
 }
 
 /// Returns the state of this node's journal.
-pub async fn query_state(handle: &ReplicationHandle) -> JournalState {
-    let status = handle.status().await;
-    status.map_or(JournalState::Unknown, |status| {
-        describe(status.journal.as_ref()).state
-    })
+pub async fn query(handle: &ReplicationHandle) -> JournalInfo {
+    match handle.status().await {
+        Ok(status) => describe(handle.node(), status.journal.as_ref()),
+        Err(_) => JournalInfo {
+            state: JournalState::Unknown,
+            ..JournalInfo::default()
+        },
+    }
 }
 
-pub(crate) fn describe(status: Option<&JournalStatus>) -> JournalInfo {
+pub(crate) fn describe(node: &NodeName, status: Option<&JournalStatus>) -> JournalInfo {
     let Some(status) = status else {
         return JournalInfo::default();
     };
+
+    let late = &status.late_restore;
     JournalInfo {
         state: match status.health {
             JournalHealth::Current => JournalState::Current,
@@ -42,6 +52,11 @@ pub(crate) fn describe(status: Option<&JournalStatus>) -> JournalInfo {
         peers_without_journal: to_strings(&status.peers_without_journal),
         peers_not_current: to_strings(&status.peers_not_current),
         restore: status.restore.as_ref().map(describe_restore),
+        open_error: status.open_error.clone(),
+        pending: problems::describe_pending(late),
+        restored_tickets: Some(late.restored).filter(|tickets| *tickets > 0),
+        is_downtime_in_doubt: late.is_downtime_in_doubt,
+        problems: problems::list_problems(node, late, status.open_error.as_deref()),
     }
 }
 
