@@ -1,6 +1,7 @@
 //! Remembers when all nodes crashed, which decides whether a session may be lost.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -9,19 +10,31 @@ use crate::lock::lock;
 /// A login is in the journal after this time.
 pub(crate) const MAX_JOURNAL_LAG: Duration = Duration::from_secs(1);
 
-/// The crashes of all nodes in one run. Clones share the list.
+/// The crashes of all nodes in one run. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CrashLog(Arc<Mutex<Vec<Range<Instant>>>>);
+pub(crate) struct CrashLog {
+    crashes: Arc<Mutex<Vec<Range<Instant>>>>,
+    is_restore_pending: Arc<AtomicBool>,
+}
 
 impl CrashLog {
     /// Records a crash, from the first signal to the last exit. Call this before the restart.
     pub(crate) fn record(&self, crash: Range<Instant>) {
-        lock(&self.0).push(crash);
+        lock(&self.crashes).push(crash);
+    }
+
+    /// Records whether the nodes may serve without the sessions from before a crash.
+    pub(crate) fn set_restore_pending(&self, is_pending: bool) {
+        self.is_restore_pending.store(is_pending, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_restore_pending(&self) -> bool {
+        self.is_restore_pending.load(Ordering::Relaxed)
     }
 
     /// Whether a login, from its request to its response, was too recent to survive a crash.
     pub(crate) fn may_have_lost(&self, login: &Range<Instant>) -> bool {
-        lock(&self.0)
+        lock(&self.crashes)
             .iter()
             .any(|crash| login.start < crash.end && login.end + MAX_JOURNAL_LAG > crash.start)
     }

@@ -286,11 +286,18 @@ impl VirtualUser {
             session: self.session.clone(),
             service: service.to_owned(),
         });
+        let was_restore_pending = self.harness.crashes.is_restore_pending();
         let response = self
             .call(HttpRequest::get(cas::login_url(base, service)))
             .await;
         let response = cas::parse_ticket_response(response, service);
-        pending.end(|history| ticket_outcome(history, &response));
+
+        // The login form does not show that a session is lost if it may be set aside.
+        let may_be_set_aside = was_restore_pending || self.harness.crashes.is_restore_pending();
+        pending.end(|history| match response {
+            TicketResponse::LoginForm if may_be_set_aside => CallOutcome::Unknown,
+            _ => ticket_outcome(history, &response),
+        });
         response
     }
 

@@ -35,7 +35,7 @@ pub struct CrashLosses {
 #[derive(Default)]
 pub(super) struct CrashRecord {
     /// The users who asked for a logout, whether or not it was answered.
-    logged_out: Vec<VirtualUser>,
+    pub(super) logged_out: Vec<VirtualUser>,
     unsynced_files: Vec<String>,
 }
 
@@ -62,9 +62,7 @@ impl FaultInjector<'_, '_> {
         clock::sleep(2 * MAX_JOURNAL_LAG).await;
         let nodes = self.all_nodes();
         let in_flight = self.start_logouts(leaving).await?;
-        let signaled = clock::monotonic();
-        self.terminate(&nodes, Signal::KILL).await?;
-        self.harness.crashes.record(signaled..clock::monotonic());
+        self.kill_together(&nodes).await?;
         in_flight.join_all().await;
         self.crashes.unsynced_files.clear();
         for index in &nodes {
@@ -76,6 +74,14 @@ impl FaultInjector<'_, '_> {
         }
         self.site.start_and_wait(&nodes).await?;
         wait_until_converged(self.site, &nodes).await
+    }
+
+    /// Kills these nodes, which must be all that run.
+    pub(super) async fn kill_together(&mut self, nodes: &[usize]) -> anyhow::Result<()> {
+        let signaled = clock::monotonic();
+        self.terminate(nodes, Signal::KILL).await?;
+        self.harness.crashes.record(signaled..clock::monotonic());
+        Ok(())
     }
 
     /// Sends logouts to all nodes. Returns those in flight as soon as half of them are answered.

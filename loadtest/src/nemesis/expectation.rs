@@ -127,7 +127,9 @@ impl ImpactExpectation {
         let lacks_quorum = event.protocol == LoginProtocol::MfaWithoutQuorum;
         match (event.effect, event.exchange.reply) {
             (UserEffect::LostCookie | UserEffect::AcceptedTwice, _) => false,
-            (UserEffect::LoginAgain, _) if self.nemesis.crashes_all_nodes() => false,
+            (UserEffect::LoginAgain, _) if self.nemesis.crashes_all_nodes() => {
+                self.nemesis.has_late_return()
+            }
             (UserEffect::Served, _) if lacks_quorum => !(fault_start + DETECTION_PERIOD
                 ..fault_start + self.duration)
                 .contains(&event.ended),

@@ -131,6 +131,9 @@ impl FaultInjector<'_, '_> {
             Nemesis::SlowLossy => self.slow_lossy().await,
             Nemesis::Flap => self.flap().await,
             Nemesis::StartTogether | Nemesis::PowerFailure => self.crash_all_nodes().await,
+            Nemesis::LateHost => self.boot_one_host_late().await,
+            Nemesis::LateNetwork => self.connect_hosts_late().await,
+            Nemesis::StaleHost => self.boot_stale_host_first().await,
             Nemesis::ClockAhead => self.shift_clock("+").await,
             Nemesis::ClockBehind => self.shift_clock("-").await,
             Nemesis::FdLimit => self.fd_limit().await,
@@ -218,7 +221,7 @@ impl FaultInjector<'_, '_> {
     }
 
     /// Cuts or restores the links between `nodes` and all other nodes, and optionally nginx.
-    fn cut(&self, nodes: &[usize], include_proxy: bool, cut: bool) {
+    pub(super) fn cut(&self, nodes: &[usize], include_proxy: bool, cut: bool) {
         let ports = TestSite::ports(nodes);
         let mut others = TestSite::ports(&self.all_nodes_except(nodes));
         if include_proxy {

@@ -4,13 +4,14 @@
 //! continue after it. Every connected group of nodes must keep one node ready, and all nodes must
 //! converge in time once the fault is removed.
 //!
-//! [`run`] drives one test. The faults are in [`inject`], [`crash`], [`two_sites`] and [`upgrade`], and
-//! `expectation` defines what users may notice.
+//! [`run`] drives one test. The faults are in [`inject`], [`crash`], `late_returns`, [`two_sites`]
+//! and [`upgrade`], and `expectation` defines what users may notice.
 
 pub mod crash;
 mod evaluation;
 mod expectation;
 pub mod inject;
+mod late_returns;
 pub mod report;
 pub mod run;
 pub mod two_sites;
@@ -137,6 +138,15 @@ pub enum Nemesis {
     StartTogether,
     /// like start-together, but the disks also lose their unsynced writes
     PowerFailure,
+    /// kill -9 of all nodes, and one host boots late; logins must resume within 15 s, and the
+    /// sessions must return with that host
+    LateHost,
+    /// kill -9 of all nodes, which reach each other only after each serves alone; the sessions must
+    /// return then
+    LateNetwork,
+    /// one node is cut off and killed, and boots first after a crash of the others; it must undo no
+    /// logout
+    StaleHost,
     /// the clock of one node jumps an hour ahead, and back
     ClockAhead,
     /// the clock of one node jumps an hour back, and ahead again
@@ -176,6 +186,7 @@ impl Nemesis {
     pub fn min_nodes(self) -> usize {
         match self {
             Self::KillTwo | Self::Split | Self::CutPair => 3,
+            _ if self.has_late_return() => 3,
             _ if self.has_sites() => 4,
             _ => 2,
         }
@@ -186,7 +197,7 @@ impl Nemesis {
     pub fn may_refuse_tickets(self, nodes: usize) -> bool {
         match self {
             Self::KillTwo | Self::StartTogether | Self::PowerFailure => nodes <= 4,
-            _ => nodes <= 2,
+            _ => nodes <= 2 || self.has_late_return(),
         }
     }
 
@@ -215,7 +226,12 @@ impl Nemesis {
 
     /// Whether all nodes lose their memory at once.
     pub fn crashes_all_nodes(self) -> bool {
-        matches!(self, Self::StartTogether | Self::PowerFailure)
+        matches!(self, Self::StartTogether | Self::PowerFailure) || self.has_late_return()
+    }
+
+    /// Whether some nodes serve after a crash before all journals are back.
+    pub fn has_late_return(self) -> bool {
+        matches!(self, Self::LateHost | Self::LateNetwork | Self::StaleHost)
     }
 
     /// Returns the affected nodes. During the fault, a race that involves one of them may have no
@@ -227,6 +243,9 @@ impl Nemesis {
             | Self::RollingUpgrade
             | Self::StartTogether
             | Self::PowerFailure
+            | Self::LateHost
+            | Self::LateNetwork
+            | Self::StaleHost
             | Self::CutLine
             | Self::LoseActive
             | Self::LosePassive => (0..nodes).collect(),
@@ -254,6 +273,8 @@ impl Nemesis {
                 | Self::PowerOff
                 | Self::SlowLossy
                 | Self::Flap
+                | Self::LateNetwork
+                | Self::StaleHost
                 | Self::CutLine
                 | Self::LoseActive
                 | Self::LosePassive
