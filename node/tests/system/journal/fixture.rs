@@ -116,6 +116,17 @@ impl JournalCluster {
         }
     }
 
+    /// Waits until the journals no longer depend on a node that has crashed. Gossip may report its
+    /// death while it still counts as reached, and the journals that name it as current.
+    pub(super) fn wait_until_outlived(&self, survivors: Range<usize>, crashed: &str) {
+        let reachable = format!("castor_cluster_peer_reachable{{peer=\"{crashed}\"}}");
+        for node in survivors.clone() {
+            self.wait_for_status(node, "dead");
+            self.wait_for_metric(node, &reachable, 0.0);
+        }
+        self.wait_until_written(survivors);
+    }
+
     /// Kills the nodes. It suspends them first, so that none sees another fail.
     pub(super) fn crash(&mut self, nodes: Range<usize>) {
         for node in &self.demo.cluster.nodes[nodes.clone()] {

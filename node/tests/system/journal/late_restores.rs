@@ -85,8 +85,7 @@ fn removed_host_or_new_disk_may_start_first() {
     assert!(!cluster.is_logged_in(&leaving));
 
     cluster.crash(2..3);
-    (0..2).for_each(|node| cluster.wait_for_status(node, "dead"));
-    cluster.wait_until_written(0..2);
+    cluster.wait_until_outlived(0..2, "node3");
     cluster.crash(0..2);
     let folder = cluster.state_folder(2);
     replace_with_empty_folder(&folder, &folder.with_file_name("old-disk"));

@@ -144,8 +144,7 @@ fn disabled_or_discarded_journal_prevents_restore() {
 
     // The others outlive the first node, so they could restore without its journal.
     cluster.crash(0..1);
-    (1..3).for_each(|node| cluster.wait_for_status(node, "dead"));
-    cluster.wait_until_written(1..3);
+    cluster.wait_until_outlived(1..3, "node1");
     cluster.crash(1..3);
     cluster.run(0, &["journal", "discard", "--yes"]);
     cluster.start_nodes(0..3);
