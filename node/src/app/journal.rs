@@ -24,7 +24,9 @@ pub(super) fn delete_if_disabled(config: &Config, lock: Option<&JournalFolder>) 
         return;
     }
     let delete = || -> Result<(), JournalError> {
-        let folder = lock.cloned().map_or_else(|| JournalFolder::lock(path), Ok)?;
+        let folder = lock
+            .cloned()
+            .map_or_else(|| JournalFolder::lock(path), Ok)?;
         folder.delete_journal()?;
         Ok(folder.clear_discard_order()?)
     };
