@@ -2,6 +2,9 @@
 //!
 //! The OIDC provider seals and opens tokens. This module authorizes each use of one.
 
+mod client;
+mod client_credentials;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -19,116 +22,12 @@ use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{
     ClaimRequest, ConsumeOutcome, GrantHint, GrantId, RefreshOutcome, TicketError, TicketRejection,
 };
-use castor_services::RegisteredService;
-use castor_services::oidc::{
-    AllowedGrant as GrantType, OFFLINE_ACCESS, OPENID, OidcClientSettings,
-};
+use castor_services::oidc::{AllowedGrant as GrantType, OFFLINE_ACCESS};
 use castor_user::UserName;
 use castor_util::boxed;
 
-/// An OAuth client whose current definition is enabled and has not expired.
-#[derive(Clone, Debug)]
-pub struct ActiveClient {
-    service: Arc<RegisteredService>,
-    settings: Arc<OidcClientSettings>,
-}
-
-impl ActiveClient {
-    /// Checks that a service is an active OAuth client.
-    ///
-    /// # Errors
-    /// Returns [`Denial::ServiceClosed`] if it is not. Every endpoint must then refuse the client.
-    pub fn new(
-        context: &RequestContext<'_>,
-        service: Arc<RegisteredService>,
-    ) -> Result<Self, Denial> {
-        let settings = service
-            .oidc
-            .clone()
-            .filter(|_| service.is_active(context.sso.tickets.wall_now()));
-        Ok(Self {
-            settings: settings.ok_or(Denial::ServiceClosed)?,
-            service,
-        })
-    }
-
-    /// Returns the service definition.
-    pub fn service(&self) -> &Arc<RegisteredService> {
-        &self.service
-    }
-
-    /// Returns the OAuth settings of the definition.
-    pub fn settings(&self) -> &OidcClientSettings {
-        &self.settings
-    }
-
-    /// Returns the `client_id`.
-    pub fn id(&self) -> &str {
-        &self.settings.client_id
-    }
-
-    /// Checks that the client may use a grant type with this request.
-    ///
-    /// # Errors
-    /// Fails if the definition does not allow the grant type or the request.
-    pub fn check_grant_type(
-        &self,
-        context: &RequestContext<'_>,
-        grant_type: GrantType,
-    ) -> Result<(), Denial> {
-        if !self.settings.grants.contains(&grant_type) {
-            return Err(Denial::NotPermitted(match grant_type {
-                GrantType::AuthorizationCode => {
-                    "supportedGrantTypes of its definition does not include authorization_code"
-                }
-                GrantType::RefreshToken => "its definition no longer allows refresh tokens",
-                GrantType::ClientCredentials => {
-                    "supportedGrantTypes of its definition does not include client_credentials, \
-                     or it has no secret"
-                }
-                GrantType::DeviceCode => {
-                    "supportedGrantTypes of its definition does not include device_code"
-                }
-            }));
-        }
-        if self.service.allows_request(&context.access_request()) {
-            Ok(())
-        } else {
-            Err(Denial::ServiceClosed)
-        }
-    }
-
-    fn refresh_token_lifetime_ms(&self, context: &RequestContext<'_>) -> u64 {
-        let default = context
-            .sso
-            .config
-            .load()
-            .oidc
-            .refresh_token_life
-            .as_millis();
-        self.settings
-            .token_lifetimes
-            .refresh
-            .map_or(default, |seconds| u64::from(seconds) * 1000)
-    }
-
-    fn check_generation(
-        &self,
-        context: &RequestContext<'_>,
-        origin: TokenOrigin,
-    ) -> Result<(), Denial> {
-        let has_ended = context
-            .sso
-            .services
-            .generations
-            .has_ended(origin.service, origin.issued_at);
-        if has_ended || origin.service != self.service.id {
-            Err(Denial::GenerationEnded)
-        } else {
-            Ok(())
-        }
-    }
-}
+pub use client::ActiveClient;
+pub use client_credentials::{AuthorizedClient, authorize_client, authorize_client_token};
 
 /// The service and the ticket time of a grant. Tokens carry it, sealed.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -294,7 +193,7 @@ impl<'a> TokenUse<'a> {
             return Err(Denial::SESSION_ENDED);
         }
         let origin = token.origin.unwrap_or(TokenOrigin {
-            service: self.client.service.id,
+            service: self.client.service().id,
             issued_at: login.created,
             date: None,
             is_session_outdated: false,
@@ -307,7 +206,7 @@ impl<'a> TokenUse<'a> {
         if revoked_at.is_some_and(|revoked_at| granted_at <= revoked_at) {
             return Err(Denial::ConsentRevoked);
         }
-        if login.offline.is_some() && !self.client.settings.permits(OFFLINE_ACCESS) {
+        if login.offline.is_some() && !self.client.settings().permits(OFFLINE_ACCESS) {
             return Err(Denial::NotPermitted(
                 "`scopes` of its definition does not include offline_access",
             ));
@@ -340,7 +239,7 @@ impl<'a> TokenUse<'a> {
         let authorized = authorize(
             self.context,
             Cow::Owned(login),
-            Arc::clone(&self.client.service),
+            Arc::clone(self.client.service()),
             AuthorizationPurpose::Delegation,
         );
         // The unavailable source may have the attributes that would grant access.
@@ -351,7 +250,7 @@ impl<'a> TokenUse<'a> {
                 denial
             }
         })?;
-        let mut scopes = self.client.settings.permitted_scopes(token.scopes);
+        let mut scopes = self.client.settings().permitted_scopes(token.scopes);
         scopes.retain(|scope| is_offline || scope != OFFLINE_ACCESS);
         Ok((
             AuthorizedGrant {
@@ -398,30 +297,30 @@ impl<'a> TokenUse<'a> {
             expires_at: None,
         };
         let (mut result, _) = self.authorize(token, false).await?;
-        if !client.settings.grants.contains(&GrantType::RefreshToken) {
+        if !client.settings().grants.contains(&GrantType::RefreshToken) {
             return Ok(result);
         }
         let lifetime = client.refresh_token_lifetime_ms(self.context);
         // A login while Duo is down must not last for weeks.
         if has_offline_scope(scopes)
-            && client.settings.permits(OFFLINE_ACCESS)
+            && client.settings().permits(OFFLINE_ACCESS)
             && tickets.supports_offline_access()
             && !claimed
                 .session
                 .tgt
                 .principal
                 .login
-                .has_duo_waiver(client.service.id)
+                .has_duo_waiver(client.service().id)
         {
             let offline =
                 create_offline_session(self.context, code, &claimed.session, client.id(), lifetime)
                     .await?;
             (result.grant.session, result.expires_at) = (offline.key(), offline.hard_expiry);
-            result.scopes = client.settings.permitted_scopes(scopes);
+            result.scopes = client.settings().permitted_scopes(scopes);
             result.authorized = authorize(
                 self.context,
                 Cow::Owned(offline),
-                Arc::clone(&client.service),
+                Arc::clone(client.service()),
                 AuthorizationPurpose::Delegation,
             )?;
         }
@@ -475,7 +374,7 @@ impl<'a> TokenUse<'a> {
             .find_grant(token.grant, self.context.retry_mode())
             .await?
             .ok_or(Denial::GrantEnded)?;
-        let next = if self.client.settings.rotates_refresh_tokens {
+        let next = if self.client.settings().rotates_refresh_tokens {
             tickets.refresh(token.grant, number).await?
         } else {
             RefreshOutcome::Next(number)
@@ -578,7 +477,7 @@ pub async fn revoke(
             .ok()
             .map(|sessions| sessions.original.tgt.principal.name.into());
         hint.is_offline = has_offline_scope(scopes);
-        if hint.is_offline || client.settings.grants.contains(&GrantType::RefreshToken) {
+        if hint.is_offline || client.settings().grants.contains(&GrantType::RefreshToken) {
             hint.lifetime_ms = client.refresh_token_lifetime_ms(context);
         }
     }
@@ -615,81 +514,6 @@ pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, cl
             tracing::warn!(%error, "tokens could not be revoked after consent was revoked");
         }
     }
-}
-
-/// Proof that a client may receive a token for itself now.
-#[non_exhaustive]
-pub struct AuthorizedClient {
-    /// The origin, which must be sealed into the token.
-    pub origin: TokenOrigin,
-    /// The granted scopes.
-    pub scopes: Vec<String>,
-}
-
-/// Authorizes a `client_credentials` grant.
-///
-/// # Errors
-/// Returns the denial, which has already been audited.
-pub fn authorize_client(
-    context: &RequestContext<'_>,
-    client: &ActiveClient,
-    requested: &[String],
-) -> Result<AuthorizedClient, Denial> {
-    let origin = TokenOrigin {
-        service: client.service.id,
-        issued_at: context.sso.tickets.now(),
-        date: None,
-        is_session_outdated: false,
-    };
-    let requested = if requested.is_empty() {
-        &client.settings.scopes
-    } else {
-        requested
-    };
-    TokenUse::new(context, client).audit(
-        AuditAction::TokensNotCreated,
-        check_client(context, client, origin, requested),
-    )
-}
-
-/// Authorizes the use of a client credentials token.
-///
-/// # Errors
-/// Returns the denial, which has already been audited.
-pub fn authorize_client_token(
-    context: &RequestContext<'_>,
-    client: &ActiveClient,
-    token: PresentedToken<'_>,
-    issued_at: TicketTime,
-) -> Result<AuthorizedClient, Denial> {
-    let origin = token.origin.unwrap_or(TokenOrigin {
-        service: client.service.id,
-        issued_at,
-        date: None,
-        is_session_outdated: false,
-    });
-    let result = if token.expires_at.is_none() || token.has_ended(context) {
-        Err(Denial::GrantEnded)
-    } else {
-        client
-            .check_generation(context, origin)
-            .and_then(|()| check_client(context, client, origin, token.scopes))
-    };
-    TokenUse::new(context, client).audit(AuditAction::TokenRefused, result)
-}
-
-fn check_client(
-    context: &RequestContext<'_>,
-    client: &ActiveClient,
-    origin: TokenOrigin,
-    scopes: &[String],
-) -> Result<AuthorizedClient, Denial> {
-    client.check_grant_type(context, GrantType::ClientCredentials)?;
-    let mut scopes = client.settings.permitted_scopes(scopes);
-    // No user has logged in.
-    scopes.retain(|scope| scope != OPENID);
-    client.service.last_use.record(context.client.arrived_at);
-    Ok(AuthorizedClient { origin, scopes })
 }
 
 #[cfg(test)]
