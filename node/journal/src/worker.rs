@@ -355,7 +355,11 @@ impl Worker {
             // restart the node
             tracing::error!(%error, is_invalidated, "the journal has failed; sessions would not survive a crash of all nodes");
         }
-        JournalResponse::Failed { is_invalidated }
+
+        match error {
+            JournalError::Unopened => JournalResponse::Replaced,
+            _ => JournalResponse::Failed { is_invalidated },
+        }
     }
 
     fn interrupt(&mut self) {

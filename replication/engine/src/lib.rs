@@ -70,7 +70,9 @@ pub use journal::io::{
     FoundJournal, JournalRequest, JournalResponse, JournalSection, StoredJournal, WriteOutcome,
     WriteScope,
 };
-pub use journal::status::{ClockProblem, JournalStatus, RestoreStatus, SkipReason};
+pub use journal::status::{
+    ClockProblem, JournalOpenError, JournalStatus, RestoreStatus, SkipReason,
+};
 pub use membership::reachability::{Connectivity, MfaQuorum, NodeNotice, Reachability, SeedStatus};
 pub use membership::serving_state::{AtomicServingState, ServingState};
 pub use membership::upgrade::UpgradeState;

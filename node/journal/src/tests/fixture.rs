@@ -350,6 +350,7 @@ impl Process {
         match self.request(request).end {
             JournalResponse::Written(outcome) => Ok(outcome),
             JournalResponse::Failed { is_invalidated } => Err(is_invalidated),
+            JournalResponse::Replaced => Err(false),
             response => panic!("{response:?}"),
         }
     }

@@ -52,11 +52,11 @@ pub(crate) fn describe(node: &NodeName, status: Option<&JournalStatus>) -> Journ
         peers_without_journal: to_strings(&status.peers_without_journal),
         peers_not_current: to_strings(&status.peers_not_current),
         restore: status.restore.as_ref().map(describe_restore),
-        open_error: status.open_error.clone(),
+        open_error: status.open_error.as_ref().map(ToString::to_string),
         pending: problems::describe_pending(late),
         restored_tickets: Some(late.restored).filter(|tickets| *tickets > 0),
         is_downtime_in_doubt: late.is_downtime_in_doubt,
-        problems: problems::list_problems(node, late, status.open_error.as_deref()),
+        problems: problems::list_problems(node, late, status.open_error.as_ref()),
     }
 }
 

@@ -5,7 +5,7 @@ use castor_api::journal::{JournalProblem, JournalProblemKind, PendingReason, Pen
 use castor_proto::archive::RestoreObstacle;
 use castor_proto::ids::NodeName;
 use castor_proto::time::WallMs;
-use castor_replication::engine::{LateRestoreStatus, SessionLoss};
+use castor_replication::engine::{JournalOpenError, LateRestoreStatus, SessionLoss};
 use castor_util::clock;
 
 use super::to_strings;
@@ -17,7 +17,7 @@ const RESTORE_OR_DISCARD: &str = "run `castor journal restore`, which first stat
 pub(super) fn list_problems(
     node: &NodeName,
     status: &LateRestoreStatus,
-    open_error: Option<&str>,
+    open_error: Option<&JournalOpenError>,
 ) -> Vec<JournalProblem> {
     let unreadable = open_error.map(|error| explain_unreadable(node, error));
 
@@ -138,17 +138,24 @@ pub(super) fn explain_loss(
     }
 }
 
-fn explain_unreadable(node: &NodeName, error: &str) -> JournalProblem {
+fn explain_unreadable(node: &NodeName, error: &JournalOpenError) -> JournalProblem {
+    let remedy = match error {
+        JournalOpenError::Unreadable(_) => format!(
+            "The file is untouched, and the node restores it as soon as it can open it. To delete \
+             it instead, run `castor journal discard` on {node}."
+        ),
+        JournalOpenError::Replaced => {
+            format!("The file is untouched. Restart Castor on {node} to use it.")
+        }
+    };
+
     JournalProblem {
         kind: JournalProblemKind::Unreadable,
         detail: format!(
             "{node} cannot open its journal: {}.",
-            error.trim_end_matches('.')
+            error.to_string().trim_end_matches('.')
         ),
-        remedy: format!(
-            "The file is untouched, and the node restores it as soon as it can open it. To delete \
-             it instead, run `castor journal discard` on {node}."
-        ),
+        remedy,
     }
 }
 

@@ -52,9 +52,15 @@ fn sessions_return_with_a_late_host_or_a_late_volume() {
     cluster.start_nodes(0..3);
     check_pending(&cluster, 0, "lost_journals", "node3");
 
-    cluster.demo.stop(2);
-    fs::remove_dir_all(&folder).expect("hide the mount point");
+    // A mount is atomic, so the node must not see the folder absent.
+    let pid = cluster.demo.cluster.nodes[2].pid;
+    signal("STOP", pid);
+    fs::rename(&folder, folder.with_file_name("hidden")).expect("hide the mount point");
     fs::rename(&volume, &folder).expect("mount the volume");
+    signal("CONT", pid);
+    cluster.wait_for_status(2, "Restart Castor on node3");
+
+    cluster.demo.stop(2);
     cluster.start_nodes(2..3);
     wait_until_restored(&cluster, 0..3, &active);
     assert!(!cluster.is_logged_in(&leaving));

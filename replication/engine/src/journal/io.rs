@@ -82,6 +82,9 @@ pub enum JournalResponse {
         /// tries that after a failed write, unless they are inherited.
         is_invalidated: bool,
     },
+    /// The write has failed, because the state folder now has a journal that this process has not
+    /// opened. That journal is untouched.
+    Replaced,
 }
 
 /// What a starting node has on its disk.

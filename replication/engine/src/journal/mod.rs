@@ -32,6 +32,7 @@ use io::{JournalRequest, JournalResponse};
 use restore::Restore;
 use revocation::JournalWaits;
 use shutdown::Shutdown;
+use status::JournalOpenError;
 use writer::{COMPACTION_PAUSE, JournalWriter};
 
 /// Unused unless [`Config::has_journal`](crate::Config::has_journal) is set.
@@ -122,6 +123,12 @@ impl Engine {
             }
             JournalResponse::Failed { is_invalidated } => {
                 self.journal.writer.on_failed(is_invalidated, now);
+                self.on_journal_unreadable();
+            }
+            JournalResponse::Replaced => {
+                self.journal
+                    .writer
+                    .on_open_failed(JournalOpenError::Replaced, now);
                 self.on_journal_unreadable();
             }
         }

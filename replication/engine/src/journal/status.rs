@@ -26,8 +26,19 @@ pub struct JournalStatus {
     pub restore: Option<RestoreStatus>,
     /// The sessions that are set aside.
     pub late_restore: LateRestoreStatus,
-    /// Why the journal cannot be opened, and what to do.
-    pub open_error: Option<String>,
+    /// Why the journal in the state folder cannot be opened.
+    pub open_error: Option<JournalOpenError>,
+}
+
+/// Why a node does not use the journal in its state folder.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JournalOpenError {
+    /// The text says why, and what to do. The node keeps trying.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The node's other files come from the previous folder too, so it must be restarted.
+    #[error("node.state_folder was mounted or replaced after the node had started")]
+    Replaced,
 }
 
 impl JournalStatus {

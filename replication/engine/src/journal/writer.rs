@@ -13,6 +13,7 @@ use castor_proto::time::TicketTime;
 
 use super::archive::list::ArchiveList;
 use super::io::{JournalRequest, JournalSection, StoredJournal, WriteOutcome, WriteScope};
+use super::status::JournalOpenError;
 use crate::config::{DelayBounds, MS, Micros};
 use crate::membership::peers::Peer;
 use crate::store::keymap::KeyMap;
@@ -109,7 +110,7 @@ pub(super) struct JournalWriter {
     is_invalid: bool,
     /// Nothing is written before the journal has been opened, because that would replace it.
     pub(super) is_open: bool,
-    pub(super) open_error: Option<String>,
+    pub(super) open_error: Option<JournalOpenError>,
     /// Whether an operator has given up the journal that cannot be opened.
     pub(super) may_delete: bool,
     /// The predecessor's header, with its contents until they are restored or set aside.
@@ -173,7 +174,7 @@ impl JournalWriter {
         }
     }
 
-    pub(super) fn on_open_failed(&mut self, error: String, now: Micros) {
+    pub(super) fn on_open_failed(&mut self, error: JournalOpenError, now: Micros) {
         self.on_failed(false, now);
         self.open_error = Some(error);
     }
@@ -274,6 +275,7 @@ impl JournalWriter {
         };
         self.next_write_at = now + pause;
         self.bytes = outcome.bytes;
+        self.open_error = None;
         self.disk_roster = DiskRoster::from_header(&write.header);
         self.stored = Some(write.header);
         self.stored_archive = write.archive;

@@ -4,7 +4,10 @@ use castor_proto::delta::Entry;
 use castor_proto::journal::{JournalHeader, RestorePolicy, RestoreStage};
 
 use crate::config::{MS, Micros};
-use crate::{Engine, FoundJournal, JournalSection, RestoreStatus, SkipReason, StoredJournal};
+use crate::{
+    Engine, FoundJournal, JournalOpenError, JournalSection, RestoreStatus, SkipReason,
+    StoredJournal,
+};
 
 /// A restore gives up on a disk that is stalled for this long.
 const READ_TIMEOUT: Micros = 30_000 * MS;
@@ -23,6 +26,7 @@ impl Engine {
             FoundJournal::Nothing => {}
             FoundJournal::Damaged => self.record_damage(),
             FoundJournal::Unreadable(error) => {
+                let error = JournalOpenError::Unreadable(error);
                 self.journal.writer.on_open_failed(error, self.now.mono);
                 return self.on_journal_unreadable();
             }
