@@ -388,3 +388,36 @@ fn damage_to_the_only_journal_is_reported_until_it_is_acknowledged() {
     assert!(order(&mut world, A, Command::DiscardJournals));
     assert_eq!(late_restore(&world, A).loss, None);
 }
+
+/// The disks cannot tell these two runs apart, and a restore would undo a logout in one of them.
+#[test]
+fn node_that_cannot_write_and_outlives_its_donors_needs_an_approval() {
+    for has_served in [true, false] {
+        let (mut world, session) = start_cluster(3);
+        lose(&mut world, C);
+        world.disks[C].state = DiskState::ReadOnly;
+        world.start(C);
+        world.run_until("a donor names the process", |w| {
+            let contents = w.disks[A].header().unwrap().contents.as_ref().unwrap();
+            contents.roster.len() == 2
+        });
+        assert!(!world.is_ready(C));
+
+        if has_served {
+            wait_until_ready(&mut world);
+            world.crash(A);
+            world.crash(B);
+            world.log_out(C, session);
+        }
+        crash_all(&mut world);
+        world.disks[C].state = DiskState::Healthy;
+        start(&mut world, 0..3);
+
+        let lost = RestoreObstacle::LostJournals(vec![World::name(C)]);
+        wait_for_obstacle(&mut world, A, &lost);
+        assert!(!is_live(&world, A, session));
+
+        assert!(order(&mut world, A, Command::ApproveRestore));
+        wait_until_restored(&mut world, session);
+    }
+}

@@ -364,7 +364,7 @@ impl Revocation {
 fn excuse_loss_in_outage(episode: &Episode, timeline: &Timeline) -> Option<Exception> {
     let may_have_lost_a_logout = |node| {
         episode.has_lost_needed_journal(node)
-            || episode.has_served_without_journal(node, &timeline.links)
+            || episode.may_have_served_without_journal(node, &timeline.links)
     };
     (0..NODES)
         .any(may_have_lost_a_logout)

@@ -261,12 +261,16 @@ impl Episode {
             .any(|(time, incident)| incident.destroys(node, Store::Journal) && is_needed(*time))
     }
 
-    /// Returns whether the node has served in a process that could not write its journal.
-    pub fn has_served_without_journal(&self, node: usize, links: &Links) -> bool {
+    /// Returns whether the node has served in a process that could not write its journal. If a donor
+    /// of such a process fails, no disk shows whether the process went on to serve.
+    pub fn may_have_served_without_journal(&self, node: usize, links: &Links) -> bool {
         let boots = self.times_of(Incident::Up(node));
         let has_served = |booted_at: &Time| {
             let next_boot = boots.iter().copied().find(|time| time > booted_at);
-            links.has_begun_to_serve(node, *booted_at, next_boot.unwrap_or(Time::MAX))
+            let until = next_boot.unwrap_or(Time::MAX);
+
+            links.has_begun_to_serve(node, *booted_at, until)
+                || (0..NODES).any(|donor| links.has_stopped_serving(donor, *booted_at, until))
         };
         self.times_of(Incident::JournalError(node))
             .iter()
