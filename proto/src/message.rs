@@ -83,6 +83,17 @@ pub enum VoteRequest {
     Accept(Ballot, ClaimId),
 }
 
+/// How far the issuer has taken a forwarded claim (rule 47).
+#[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub enum ClaimProgress {
+    /// The requester must propose the claim itself.
+    Undecided,
+    /// The issuer's response to [`VoteRequest::Open`].
+    Opened(Vote),
+    /// A majority has just accepted this claim, which may be that of another request.
+    Chosen(ClaimId),
+}
+
 /// Keys and state digests of one bucket: shard, bucket, pairs.
 pub type BucketPairs = (u8, u32, Vec<(TicketKey, u128)>);
 
@@ -297,6 +308,25 @@ pub enum PeerMessage {
     /// The journals that the sender has set aside. It is sent only to a peer that has announced an
     /// archive.
     Archive(Box<ArchiveReport>),
+    /// Forwards a claim to the issuer, because the sender lacks the ticket (rule 47). Since wire
+    /// version 4.
+    ClaimRequest {
+        /// The request id.
+        rpc: u64,
+        /// The ticket's key.
+        key: TicketKey,
+        /// The claim.
+        claim: ClaimId,
+    },
+    /// Response to `ClaimRequest`.
+    ClaimReply {
+        /// The request id.
+        rpc: u64,
+        /// The encoded body, or `None` if the responder does not have the ticket.
+        body: Option<Arc<[u8]>>,
+        /// What the responder has done with the claim.
+        progress: ClaimProgress,
+    },
 }
 
 /// The three lanes of a link. Each message has its lane, so that claims never wait behind bulk data.
@@ -360,6 +390,8 @@ impl PeerMessage {
             | Self::Decided { .. }
             | Self::Find { .. }
             | Self::Found { .. }
+            | Self::ClaimRequest { .. }
+            | Self::ClaimReply { .. }
             | Self::Fenced => Lane::Fast,
             Self::Subscribe { .. }
             | Self::StreamStart { .. }
@@ -384,6 +416,8 @@ impl PeerMessage {
     pub fn is_valid(&self) -> bool {
         let valid_seq = |number: &u64| *number <= limits::MAX_SEQUENCE;
         let valid_time = |time: &TicketTime| *time <= limits::MAX_TICKET_TIME;
+        let valid_body = |body: &Arc<[u8]>| body.len() <= limits::MAX_TICKET_BODY_BYTES;
+
         match self {
             Self::Ping { sent, .. } => valid_seq(sent),
             Self::Pong {
@@ -407,10 +441,10 @@ impl PeerMessage {
             Self::Found {
                 entry: Some(entry), ..
             } => entry.is_valid(),
-            Self::Store { body, .. } => body.len() <= limits::MAX_TICKET_BODY_BYTES,
-            Self::Ask { body, ask, .. } => {
-                let in_limits = |body: &Arc<[u8]>| body.len() <= limits::MAX_TICKET_BODY_BYTES;
-                body.as_ref().is_none_or(in_limits) && ask.is_valid()
+            Self::Store { body, .. } => valid_body(body),
+            Self::Ask { body, ask, .. } => body.as_ref().is_none_or(valid_body) && ask.is_valid(),
+            Self::ClaimReply { body, progress, .. } => {
+                body.as_ref().is_none_or(valid_body) && progress.is_valid()
             }
             Self::Answer { vote, .. } => vote.is_valid(),
             Self::Decided { hard_expiry, .. } => valid_time(hard_expiry),
@@ -439,6 +473,7 @@ impl PeerMessage {
             | Self::Found { entry: None, .. }
             | Self::ShardPart { entries: None, .. }
             | Self::EntriesTaken { .. }
+            | Self::ClaimRequest { .. }
             | Self::Fenced => true,
         }
     }
@@ -489,6 +524,15 @@ impl Vote {
             }
             Self::Accepted(ballot) | Self::Outbid(ballot) => in_range(ballot),
             Self::Value { .. } | Self::Decided(..) | Self::Refused(_) => true,
+        }
+    }
+}
+
+impl ClaimProgress {
+    fn is_valid(&self) -> bool {
+        match self {
+            Self::Opened(vote) => vote.is_valid(),
+            Self::Undecided | Self::Chosen(_) => true,
         }
     }
 }

@@ -20,12 +20,18 @@ pub enum WireVersion {
     /// tickets. Two nodes share one connection. Ticket bodies may have [`crate::fields`]. The messages are
     /// those of version 2.
     V3 = 3,
+    /// A node can forward a claim to the issuer, and knows that only a majority of a view may have a
+    /// ticket. Envelopes and tickets are those of version 3.
+    V4 = 4,
 }
 
 /// The oldest version that this build supports.
 pub const MIN_SUPPORTED: WireVersion = WireVersion::V2;
 /// The newest version that this build supports, which it prefers.
-pub const CURRENT: WireVersion = WireVersion::V3;
+pub const CURRENT: WireVersion = WireVersion::V4;
+/// The oldest version whose nodes can read every ticket, form and cookie of this build. Only older
+/// nodes open an upgrade, and only they are refused when it is finished.
+pub const MIN_UNRESTRICTED: WireVersion = WireVersion::V3;
 
 impl WireVersion {
     /// Returns the number used on the wire.
@@ -46,6 +52,7 @@ impl WireVersion {
         match number {
             2 => Some(Self::V2),
             3 => Some(Self::V3),
+            4 => Some(Self::V4),
             _ => None,
         }
     }

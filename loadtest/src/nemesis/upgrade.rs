@@ -22,6 +22,8 @@ use crate::site::files::node_name;
 
 /// Each node removes used tickets on its own schedule after their lifetime of ten seconds.
 const TICKET_COUNT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A finished upgrade refuses only the wire versions before this one.
+const MIN_UNRESTRICTED_WIRE: u64 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// What a node logs when it refuses a peer's release.
 const VERSION_MISMATCH_HINT: &str = "upgrade the cluster one release at a time";
@@ -61,8 +63,8 @@ impl FaultInjector<'_, '_> {
         if upgrade != "finished" {
             bail!("the upgrade is {upgrade} after its end");
         }
-        if fetch_status_field(self.site, 0, "wire").await? == old_wire {
-            print_status("both releases have the same wire version, so neither refuses the other");
+        if old_wire.as_u64() >= Some(MIN_UNRESTRICTED_WIRE) {
+            print_status("the previous release can read all tickets, so it is not refused");
             return Ok(());
         }
         self.check_rollback_is_refused(rng.below(members.len()), previous_binary)

@@ -15,7 +15,7 @@ pub(super) struct UpgradeArgs {
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
     /// Finishes a rolling upgrade and rules out a rollback. Nodes may then write data that the
-    /// previous release cannot read, and reject that release if its wire version is older.
+    /// previous release cannot read, and reject that release if its wire version is 2.
     #[command(after_help = "Example:\n  castor status && castor upgrade finish\n\n\
         Run it once for the whole cluster, when all nodes run the new release. Until then, any \
         node can be rolled back. A new cluster does not need this command. Exit codes: 0 \
@@ -39,7 +39,7 @@ pub(super) fn run(args: &UpgradeArgs) -> CommandResult {
     }
     print(match previous_state.as_deref() {
         Some("none") => {
-            "no upgrade is in progress; nodes with an older wire version are refused from now on\n"
+            "no upgrade is in progress; nodes with wire version 2 are refused from now on\n"
         }
         Some("finished") => "no upgrade is in progress\n",
         _ => "the upgrade is finished; the other nodes will follow within seconds\n",

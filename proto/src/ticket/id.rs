@@ -172,11 +172,6 @@ impl TicketId {
 
     /// Builds an id from its parts.
     pub fn build(parts: &IdParts<'_>, keys: &IdKeys<'_>) -> Self {
-        let modulus = if parts.nodes.len() > 3 {
-            10_000
-        } else {
-            10_000_000
-        };
         let mut tags = String::with_capacity(parts.nodes.len() * TAG_CHARS);
         for node in parts.nodes {
             tags.extend(tag_bytes(keys.tag, node).map(char::from));
@@ -187,7 +182,7 @@ impl TicketId {
             id,
             "{}-{}-{}",
             parts.kind.prefix(),
-            parts.sequence % modulus,
+            parts.sequence % sequence_modulus(parts.nodes.len()),
             parts.random
         );
         Self::finish(id, keys.check, &tags)
@@ -313,6 +308,11 @@ impl fmt::Debug for TicketId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.masked())
     }
+}
+
+/// Leaves room for the tags within 64 characters.
+pub(super) fn sequence_modulus(tags: usize) -> u64 {
+    if tags > 3 { 10_000 } else { 10_000_000 }
 }
 
 fn kind_from_prefix(text: &str) -> Option<TicketKind> {

@@ -6,6 +6,7 @@
 mod body;
 mod id;
 mod payload;
+mod routing;
 mod summary;
 
 pub use body::TicketBody;
@@ -14,4 +15,5 @@ pub use id::{
     node_tag, random_part,
 };
 pub use payload::{Payload, Pgt, Principal, Pt, St, Tgt, Tst};
+pub use routing::RoutingHint;
 pub use summary::{BodySummary, EncodedAttribute, EncodedAttributes, SessionOwner};

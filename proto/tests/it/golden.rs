@@ -87,7 +87,11 @@ fn ticket_bodies_match_golden_files() {
 
 #[test]
 fn messages_match_golden_files() {
-    for (version, messages) in [(V1, samples::messages()), (2, samples::messages_v2())] {
+    for (version, messages) in [
+        (V1, samples::messages()),
+        (2, samples::messages_v2()),
+        (4, samples::messages_v4()),
+    ] {
         for (name, message) in messages {
             assert_golden_value_since(version, &format!("message_{name}"), &message);
             assert!(message.is_valid(), "{name} must be within the limits");
@@ -137,6 +141,7 @@ fn count_sampled_variants<'a, T: Encode + 'a>(values: impl Iterator<Item = &'a T
 fn every_variant_has_golden_bytes() {
     let mut messages = samples::messages();
     messages.extend(samples::messages_v2());
+    messages.extend(samples::messages_v4());
     let sampled = count_sampled_variants(messages.iter().map(|(_, message)| message));
     assert_eq!(
         sampled,
@@ -188,6 +193,10 @@ fn every_golden_file_has_a_test() {
     assert_eq!(golden_file_names(2), v2_names.collect());
     let v3_names = ["envelope", "ticket_with_fields"].map(String::from);
     assert_eq!(golden_file_names(3), v3_names.into());
+    let v4_names = samples::messages_v4()
+        .into_iter()
+        .map(|(name, _)| format!("message_{name}"));
+    assert_eq!(golden_file_names(4), v4_names.collect());
 }
 
 fn golden_file_names(version: u16) -> BTreeSet<String> {
@@ -242,6 +251,7 @@ fn messages_with_entries_are_signed_and_detected_by_tag() {
     for (name, message) in samples::messages()
         .into_iter()
         .chain(samples::messages_v2())
+        .chain(samples::messages_v4())
     {
         let is_signed_by_tag = castor_proto::message::is_signed(&codec::encode(&message));
         assert_eq!(is_signed_by_tag, message.is_signed(), "{name}");

@@ -16,7 +16,9 @@ use castor_proto::journal::{
     JournalContents, JournalHeader, JournalHealth, JournalReport, RestoreOffer, RestorePolicy,
     RestoreStage,
 };
-use castor_proto::message::{DigestComparison, PeerMessage, Phase, Vote, VoteRefusal, VoteRequest};
+use castor_proto::message::{
+    ClaimProgress, DigestComparison, PeerMessage, Phase, Vote, VoteRefusal, VoteRequest,
+};
 use castor_proto::rounds::{
     BucketCursor, BucketDigests, DigestQuery, DigestResponse, ReplicationPosition, ShardCursor,
     TicketDigests,
@@ -445,6 +447,34 @@ pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
         ("failures", failures()),
         ("journal", journal_report()),
         ("archive", archive_report()),
+    ]
+}
+
+/// Returns the messages that wire version 4 has added.
+pub(crate) fn messages_v4() -> Vec<(&'static str, PeerMessage)> {
+    let key = TicketKey([6; 16]);
+    let claim = ClaimId([7; 16]);
+    let reply = |progress| PeerMessage::ClaimReply {
+        rpc: 300,
+        body: Some([1, 2, 3].into()),
+        progress,
+    };
+
+    vec![
+        (
+            "claim_request",
+            PeerMessage::ClaimRequest {
+                rpc: 300,
+                key,
+                claim,
+            },
+        ),
+        ("claim_undecided", reply(ClaimProgress::Undecided)),
+        (
+            "claim_opened",
+            reply(ClaimProgress::Opened(Vote::Decided(claim, 9))),
+        ),
+        ("claim_chosen", reply(ClaimProgress::Chosen(claim))),
     ]
 }
 

@@ -101,7 +101,9 @@ pub struct Config {
     /// The wire version for peers whose link has not negotiated one. Defaults to the current
     /// version.
     pub wire: WireVersion,
-    /// Interval of heartbeats on a link. Default 250 ms.
+    /// Interval of session uses, and of the heartbeats between ready nodes (rule 49). Default 400 ms.
+    pub tick_interval: Micros,
+    /// Interval of all other heartbeats, and of housekeeping. Default 250 ms.
     pub ping_interval: Micros,
     /// How long a peer that is neither linked nor alive is remembered, with its lag. Default 24 h.
     pub forget_after: Micros,
@@ -194,6 +196,7 @@ impl Config {
             drain_timeout: 15_000 * MS,
             quiet_period: 10_000 * MS,
             wire: version::CURRENT,
+            tick_interval: 400 * MS,
             ping_interval: 250 * MS,
             forget_after: 86_400_000 * MS,
             resend_delay: 300 * MS,

@@ -49,6 +49,7 @@ use std::sync::Arc;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::rounds::{DigestResponse, ReplicationPosition};
+use castor_proto::ticket::RoutingHint;
 use castor_proto::time::TicketTime;
 
 pub use bootstrap::start_alone::StartBlocked;
@@ -107,7 +108,7 @@ use stream::awaiting_acks::AckOp;
 use stream::log::DeltaLog;
 use stream::piggyback::PiggybackQueue;
 use tickets::find::FindOp;
-use tickets::issue::IssueOp;
+use tickets::issue::{DeferredStore, IssueOp};
 use tickets::login::PartialLogins;
 use tickets::logout_delivery::LogoutOwners;
 use timers::Timer;
@@ -130,6 +131,7 @@ pub struct Engine {
     random: random::SeededRng,
     keys: TicketKeys,
     sequence: u64,
+    routing_hint: RoutingHint,
     phase: Phase,
     /// Whether this incarnation must exit (rule 1).
     fenced: bool,
@@ -147,6 +149,7 @@ pub struct Engine {
     single_use: SingleUseTickets,
     op_ids: ops::OpIdGenerator,
     issues: ops::PendingOps<IssueOp>,
+    deferred_stores: VecDeque<DeferredStore>,
     claims: ops::PendingOps<Box<ClaimOp>>,
     ack_waits: ops::PendingOps<AckOp>,
     finds: ops::PendingOps<FindOp>,
@@ -156,8 +159,10 @@ pub struct Engine {
     timers: timers::TimerQueue,
     /// When the latest [`Timer::Pace`] is due.
     paced_until: Micros,
+    /// The time of the latest [`Timer::Tick`].
+    ticked_at: Micros,
     /// Messages that wait to be sent along with the next message to their peer, or at the next
-    /// housekeeping.
+    /// tick.
     piggyback: PiggybackQueue,
     bootstrap: Bootstrap,
     donor: Donor,
@@ -223,6 +228,7 @@ impl Engine {
             indexed: IndexedStore::new(Arc::clone(&store), &config, clock.ticket_time(now)),
             votes: VoteMemory::new(config.step_ms),
             voters: Reconfiguration::new(now.mono),
+            routing_hint: RoutingHint::of(config.me.node.as_str()),
             config,
             now,
             wall_clock: WallClock::new(tolerance_ms, host_offset),
@@ -244,6 +250,7 @@ impl Engine {
             single_use: SingleUseTickets::new(tolerance_ms),
             op_ids,
             issues: ops::PendingOps::default(),
+            deferred_stores: VecDeque::new(),
             claims: ops::PendingOps::default(),
             ack_waits: ops::PendingOps::default(),
             finds: ops::PendingOps::default(),
@@ -252,6 +259,7 @@ impl Engine {
             logins: PartialLogins::default(),
             timers: timers::TimerQueue::with_periodic(now.mono),
             paced_until: 0,
+            ticked_at: 0,
             piggyback: PiggybackQueue::default(),
             drain: DrainState::default(),
             logout_owners: LogoutOwners::default(),
@@ -465,6 +473,7 @@ impl Engine {
         }
         peer.heard_at = mono;
         peer.suspect = false;
+        peer.is_late = false;
         let reads_store = matches!(
             message,
             PeerMessage::RoundRequest { .. } | PeerMessage::Find { .. }
@@ -508,6 +517,14 @@ impl Engine {
                 let ticket_time = self.ticket_time();
                 self.record_decision(key, kind, hard_expiry, claim, ticket_time);
             }
+            PeerMessage::ClaimRequest { rpc, key, claim } => {
+                self.on_claim_request(from, rpc, key, claim)
+            }
+            PeerMessage::ClaimReply {
+                rpc,
+                body,
+                progress,
+            } => self.on_claim_reply(from, rpc, body, progress),
             PeerMessage::Find { rpc, key } => self.on_find(from, rpc, &key),
             PeerMessage::Found { rpc, entry } => self.on_found(from, rpc, entry),
             PeerMessage::ShardRequest {
@@ -562,7 +579,7 @@ impl Engine {
 
     fn on_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Issue(op_id, attempt) => self.on_issue_timeout(op_id, attempt),
+            Timer::Issue(op_id, step) => self.on_issue_timeout(op_id, step),
             Timer::Claim(op_id, step) => self.on_claim_timeout(op_id, step),
             Timer::Acks(op_id) => self.on_ack_timeout(op_id),
             Timer::Find(op_id) => self.on_find_timeout(op_id),
@@ -573,6 +590,7 @@ impl Engine {
             Timer::PositionQuery(op_id) => self.on_position_timeout(op_id),
             Timer::ShardPart(op_id) => self.on_part_timeout(op_id),
             Timer::Housekeeping => self.housekeeping(),
+            Timer::Tick => self.on_tick(),
             Timer::Round => self.start_round(),
             Timer::ResumeRound => self.resume_round(),
             Timer::Expiry => self.expire(),
@@ -589,7 +607,7 @@ impl Engine {
 
     fn housekeeping(&mut self) {
         self.send_due_pings();
-        self.outputs.extend(self.piggyback.drain());
+        self.forget_stale_peers();
         self.check_clocks();
         self.repair_indirectly();
         self.check_lost_streams();

@@ -52,10 +52,6 @@ impl<O> PendingOps<O> {
         self.0.iter().map(|(id, op)| (*id, op))
     }
 
-    pub(super) fn newest(&self) -> Option<&O> {
-        self.0.values().next_back()
-    }
-
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }

@@ -19,7 +19,7 @@ const STALL_GRACE: Micros = 25 * MS;
 /// Why the engine wakes up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// Timeout for a view to store a ticket, with the operation id and the attempt.
+    /// Timeout for a view to store a ticket, with the operation id and the step.
     Issue(u64, u32),
     /// Timeout for a step of a claim, with the operation id and the step.
     Claim(u64, u32),
@@ -41,6 +41,8 @@ pub(super) enum Timer {
     ShardPart(u64),
     /// Heartbeats and clock.
     Housekeeping,
+    /// The messages that can wait are due for all peers (rule 49).
+    Tick,
     /// Digest rounds.
     Round,
     /// A digest round has waited for the changes in flight.
@@ -97,6 +99,7 @@ impl TimerQueue {
         let mut timers = Self::default();
         for timer in [
             Timer::Housekeeping,
+            Timer::Tick,
             Timer::Expiry,
             Timer::Bootstrap,
             Timer::Round,

@@ -13,7 +13,7 @@ pub mod cli;
 mod clock;
 pub mod invariants;
 pub mod ledger;
-mod mutants;
+pub mod mutants;
 pub mod nemesis;
 pub mod outages;
 pub mod parallel;

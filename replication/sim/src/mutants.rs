@@ -42,6 +42,12 @@ impl MutantCase {
     }
 }
 
+/// Lists the defects that a scenario test finds, rather than an invariant.
+pub fn list_scenario_defects() -> impl Iterator<Item = &'static str> {
+    let lines = MUTANT_CASES.lines();
+    lines.filter_map(|line| line.strip_suffix(" scenario"))
+}
+
 pub(crate) fn by_name(name: &str) -> Option<Mutant> {
     let mut all = Mutant::ALL.iter().copied();
     all.find(|mutant| mutant.name == name)
@@ -92,6 +98,7 @@ fn run_guarded(mutant: Mutant, seed: u64, stop_on: StopOn) -> SeedOutcome {
 /// Returns the mutants to test, or `None` if one of them is not in `mutants.txt`.
 fn select_cases(only: Option<&str>) -> Option<Vec<MutantCase>> {
     let all = Mutant::ALL.iter().map(|mutant| mutant.name);
+    let all = all.filter(|name| list_scenario_defects().all(|other| other != *name));
     let names = only.map_or_else(|| all.collect(), |name| vec![name]);
     let find = |name| {
         let found = by_name(name).and_then(find_case);

@@ -80,30 +80,16 @@ impl NetworkConfig {
 /// Timing of the membership protocol.
 #[derive(Clone, Debug)]
 pub struct GossipSettings {
-    /// Pause between two rounds.
+    /// The pause between two rounds while nothing changes.
     pub interval: Duration,
-    /// How unlikely a silence must be before a node counts as dead (phi accrual).
-    pub phi: f64,
-    /// Interval assumed before the first heartbeats.
-    pub initial_interval: Duration,
-    /// Longer pauses do not influence the average.
-    pub max_interval: Duration,
-    /// A node that was heard within this time is alive, regardless of the failure detector.
-    pub min_silence: Duration,
     /// How long a dead node stays a member.
     pub forget_after: Duration,
 }
 
 impl Default for GossipSettings {
-    /// These values detect a dead node within 2 s, even in a new cluster. They tolerate a
-    /// one-second pause, even one that begins just as the node's next message is due.
     fn default() -> Self {
         Self {
-            interval: Duration::from_millis(250),
-            phi: 8.0,
-            initial_interval: Duration::from_millis(200),
-            max_interval: Duration::from_millis(2_500),
-            min_silence: Duration::from_millis(1_400),
+            interval: Duration::from_secs(2),
             forget_after: Duration::from_secs(24 * 3_600),
         }
     }

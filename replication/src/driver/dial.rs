@@ -13,7 +13,7 @@ use std::time::Duration;
 use castor_proto::hello::HelloRefusal;
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
-use castor_proto::version::{CURRENT, VersionRange};
+use castor_proto::version::{MIN_UNRESTRICTED, VersionRange};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -273,7 +273,7 @@ impl Dialer {
                 self.on_permanent_refusal(FatalNetworkError::NoCommonKey, grace)
                     .await
             }
-            HelloRefusal::Banned if own.max < CURRENT.number() => {
+            HelloRefusal::Banned if own.max < MIN_UNRESTRICTED.number() => {
                 self.report_fatal(FatalNetworkError::Outdated).await
             }
             HelloRefusal::Banned => self.report_fatal(FatalNetworkError::Banned).await,

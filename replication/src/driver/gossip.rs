@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::config::GossipSettings;
 use super::gossip_keys::{
-    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE,
-    KEY_WIRE, KEY_ZONE, format_clock, format_phase, format_upgrade,
+    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_HEARD, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE,
+    KEY_UPGRADE, KEY_WIRE, KEY_ZONE, format_clock, format_phase, format_upgrade,
 };
 use super::gossip_transport::GossipTransport;
 use super::members::{MemberTracker, update_own_state};
@@ -30,8 +30,6 @@ pub(super) const MAX_GOSSIP_TARGETS: usize = 64;
 /// start of a node is a separate process, and all of them must fit into one message even during a
 /// crash loop. Castor keeps its own member list.
 const DEAD_NODE_GRACE: Duration = Duration::from_secs(60);
-/// Heartbeat intervals that the failure detector averages over.
-const SAMPLES: usize = 1_000;
 
 /// Why gossip ended while the network was running.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +89,7 @@ async fn run_once(
 ) -> Result<(), GossipError> {
     let mut advertise = shared.advertise.subscribe();
     let initial_keys = [
+        (KEY_HEARD, String::new()),
         (KEY_INCARNATION, shared.me.incarnation.to_string()),
         (KEY_PHASE, format_phase(*shared.phase.borrow()).to_owned()),
         (KEY_WIRE, shared.config.wire.to_string()),
@@ -147,13 +146,13 @@ fn chitchat_config(shared: &NetworkState) -> ChitchatConfig {
     }
 }
 
+/// The library's detector decides only whom it gossips with and whom it forgets. For liveness, see
+/// [`super::failure_detector`].
 fn failure_detector(settings: &GossipSettings) -> FailureDetectorConfig {
     FailureDetectorConfig {
-        phi_threshold: settings.phi,
-        sampling_window_size: SAMPLES,
-        max_interval: settings.max_interval,
-        initial_interval: settings.initial_interval,
+        initial_interval: settings.interval,
         dead_node_grace_period: DEAD_NODE_GRACE,
+        ..FailureDetectorConfig::default()
     }
 }
 

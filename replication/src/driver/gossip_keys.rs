@@ -4,7 +4,7 @@
 use castor_proto::limits;
 use castor_proto::message::Phase;
 use castor_proto::time::TicketTime;
-use castor_proto::version::CURRENT;
+use castor_proto::version::MIN_UNRESTRICTED;
 
 use crate::engine::{HostClock, UpgradeState, WallOffset};
 
@@ -21,6 +21,8 @@ pub(super) const JOURNAL_WITH_ARCHIVE: u32 = 2;
 /// Four values in milliseconds: the start of ticket time, the host's clock minus ticket time, when
 /// the wall offset was chosen, and that offset.
 pub(super) const KEY_CLOCK: &str = "clock";
+/// The peers that the node hears on its links. Releases up to 0.3 publish none.
+pub(super) const KEY_HEARD: &str = "heard";
 pub(super) const KEY_UPGRADE: &str = "upgrade";
 
 /// A key or value that gossip cannot carry.
@@ -77,7 +79,7 @@ pub(super) fn parse_clock(text: &str) -> Option<HostClock> {
 /// Includes the wire version, so that a later release's upgrade state is not mistaken for this
 /// one's.
 pub(super) fn format_upgrade(upgrade: UpgradeState) -> String {
-    format!("{} {CURRENT}", upgrade.as_str())
+    format!("{} {MIN_UNRESTRICTED}", upgrade.as_str())
 }
 
 pub(super) fn parse_upgrade(text: &str) -> UpgradeState {

@@ -148,7 +148,7 @@ pub(super) async fn receive(
     };
     let message = gossip_wire::decode_filtered(&bytes, local, &mut shared.process_filter())
         .ok_or(ProtocolError::InvalidGossip)?;
-    shared.last_heard.record(from, clock::instant());
+    shared.last_gossip.record(from, clock::instant());
     if shared.gossip_in.try_send((address, message)).is_err() {
         shared.metrics.record_gossip_drop();
     }

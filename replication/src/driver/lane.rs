@@ -105,6 +105,23 @@ impl LaneWriter {
     }
 
     async fn write(&self, stream: &mut SendStream, batch: &[Bytes]) -> Result<(), LaneWriteError> {
+        // Without the acknowledgments, deltas are the same for every peer and are signed only once.
+        let shares_envelope = |a: &Bytes, b: &Bytes| {
+            self.lane != Lane::Stream || message::is_signed(a) == message::is_signed(b)
+        };
+        let envelopes: Vec<&[Bytes]> = batch.chunk_by(shares_envelope).collect();
+
+        for messages in envelopes {
+            self.write_envelope(stream, messages).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_envelope(
+        &self,
+        stream: &mut SendStream,
+        batch: &[Bytes],
+    ) -> Result<(), LaneWriteError> {
         let prefix = codec::list_prefix(batch.len());
         let messages = batch.iter().map(|message| &**message);
         let pieces: Vec<&[u8]> = iter::once(prefix.as_slice()).chain(messages).collect();
@@ -183,9 +200,10 @@ impl LaneReader {
             };
             match opened {
                 Ok(messages) => {
-                    // In a large cluster, seconds pass between two gossip messages from one peer.
                     if messages.iter().any(is_heartbeat) {
-                        lane.shared.last_heard.record(&lane.peer, clock::instant());
+                        lane.shared
+                            .last_heartbeat
+                            .record(&lane.peer, clock::instant());
                     }
                     let from = lane.peer.clone();
                     // Waits while the engine is behind: the peer's writer stops, then its queue fills.

@@ -12,22 +12,22 @@ use std::time::Duration;
 
 use castor_proto::ids::{Incarnation, Member, NodeName, ZoneName};
 use castor_proto::limits::MAX_MEMBERS;
-use chitchat::{ChitchatHandle, ChitchatId, NodeState};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use chitchat::{Chitchat, ChitchatHandle, ChitchatId, NodeState};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior};
 
+use super::failure_detector::{FailureDetector, Observation};
 use super::gossip_keys::{
-    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE, KEY_UPGRADE,
-    KEY_WIRE, KEY_ZONE, parse_clock, parse_phase, parse_upgrade,
+    JOURNAL_WITH_ARCHIVE, KEY_CLOCK, KEY_HEARD, KEY_INCARNATION, KEY_JOURNAL, KEY_PHASE,
+    KEY_UPGRADE, KEY_WIRE, KEY_ZONE, parse_clock, parse_phase, parse_upgrade,
 };
-use super::last_heard::{HEALTH_INTERVAL, LocalHealth};
+use super::gossip_rounds::{ExtraRounds, ROUND_INTERVAL};
 use super::shared::{MemberInfo, NetworkState};
 use super::transport::NetEvent;
 use super::{clock, removals};
 use crate::engine::{GossipMember, UpgradeState};
 
-/// How often the addresses of known members are marked as in use, and split clusters are looked
-/// for.
+/// How often the addresses of known members are marked as in use.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// All current and former peers.
@@ -38,10 +38,10 @@ pub(super) struct MemberTracker {
     members: BTreeMap<NodeName, MemberInfo>,
     /// When each node was last found alive, accurate to [`REVIEW_INTERVAL`].
     alive_at: BTreeMap<NodeName, Instant>,
-    /// When to recheck a member that the library declared dead before the minimum silence had
-    /// passed.
-    recheck_at: Option<Instant>,
-    health: LocalHealth,
+    detector: FailureDetector,
+    extra_rounds: ExtraRounds,
+    /// The gossip state of the live processes, including this one.
+    live: LiveNodes,
     /// Members that operators have removed on other nodes.
     removed: BTreeSet<Member>,
     /// Members that were banned.
@@ -56,12 +56,13 @@ impl MemberTracker {
         gossip_targets: mpsc::Receiver<SocketAddr>,
     ) -> Self {
         Self {
+            extra_rounds: ExtraRounds::new(shared.me.incarnation.0[0]),
             shared,
             gossip_targets,
             members: BTreeMap::new(),
             alive_at: BTreeMap::new(),
-            recheck_at: None,
-            health: LocalHealth::default(),
+            detector: FailureDetector::default(),
+            live: LiveNodes::new(),
             removed: BTreeSet::new(),
             banned: BTreeSet::new(),
         }
@@ -69,26 +70,16 @@ impl MemberTracker {
 
     /// Tracks members for one run of the library.
     pub(super) async fn run(&mut self, handle: &ChitchatHandle) {
-        let mut live = handle
-            .with_chitchat(|gossip| gossip.live_nodes_watcher())
-            .await;
         let mut review = tokio::time::interval(REVIEW_INTERVAL);
-        let mut health_check = tokio::time::interval(HEALTH_INTERVAL);
-        health_check.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut rounds = tokio::time::interval(ROUND_INTERVAL);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut removals = self.shared.removals.subscribe();
         let mut banned = self.shared.config.board.banned();
         // The ban list may have changed since the network started.
         banned.mark_changed();
         loop {
-            let recheck_at = self.recheck_at;
             tokio::select! {
-                changed = live.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    self.refresh(&mut live).await;
-                }
-                () = wait_until(recheck_at) => self.refresh(&mut live).await,
+                _ = rounds.tick() => self.run_round(handle).await,
                 Ok(()) = removals.changed() => {
                     let current = removals.borrow_and_update().clone();
                     update_own_state(&self.shared, handle, |own| current.publish(own)).await;
@@ -99,37 +90,113 @@ impl MemberTracker {
                 Ok(()) = banned.changed() => {
                     let banned = banned.borrow_and_update().clone();
                     self.shared.registry().set_banned(&banned);
-                    self.refresh(&mut live).await;
+                    self.refresh().await;
                 }
                 Some(address) = self.gossip_targets.recv() => {
                     gossip_with(handle, address);
                     // The new link may belong to a node that has rejoined under a banned name.
                     if !self.shared.registry().bans().is_empty() {
-                        self.refresh(&mut live).await;
+                        self.refresh().await;
                     }
                 }
-                _ = health_check.tick() => self.health.check(clock::instant()),
                 _ = review.tick() => {
                     let forgotten = self.forget_expired();
                     if self.forget_removed().await || forgotten {
                         self.publish_members().await;
                     }
                     self.dial_all();
-                    self.gossip_with_unknown_links(handle);
                 }
             }
         }
     }
 
-    async fn refresh(&mut self, live: &mut watch::Receiver<LiveNodes>) {
-        let snapshot = live.borrow_and_update().clone();
-        self.removed = removals::read_all(snapshot.values());
-        let others = snapshot.iter().filter_map(|(id, state)| {
-            let member = parse_member(id, state)?.member;
+    async fn run_round(&mut self, handle: &ChitchatHandle) {
+        let has_news = handle.with_chitchat(|gossip| self.check(gossip)).await;
+        if has_news || self.detector.has_older_witness() {
+            self.extra_rounds.request();
+        }
+
+        // A peer without heartbeats is heard only through gossip, for example while it lacks a key.
+        let now = clock::instant();
+        let links = self.shared.registry().links();
+        let targets = self.extra_rounds.next_targets(links, |link| {
+            self.shared.last_heartbeat.is_overdue(&link.member, now)
+                || !self.detector.is_alive(&link.member)
+        });
+        for link in targets {
+            gossip_with(handle, link.address);
+        }
+
+        if has_news {
+            self.refresh().await;
+        }
+    }
+
+    /// Runs the failure detector. Returns whether the live processes or their states have changed.
+    fn check(&mut self, gossip: &mut Chitchat) -> bool {
+        // A restarted library knows no peer yet, and its peers still know its earlier generation.
+        // In both cases the newest state of a process comes last.
+        let mut processes = BTreeMap::new();
+        for (id, state) in self.live.iter().chain(gossip.node_states()) {
+            if let Some(member) = parse_process(id, state) {
+                processes.insert(member, state);
+            }
+        }
+        processes.remove(&self.shared.me);
+
+        let observations: Vec<Observation<'_>> = processes
+            .iter()
+            .map(|(member, state)| self.observe(member, state))
+            .collect();
+        self.detector.check(&observations, clock::instant());
+
+        processes.retain(|member, _| self.detector.is_alive(member));
+        let mut live: Vec<ChitchatId> = processes
+            .values()
+            .map(|state| state.chitchat_id().clone())
+            .collect();
+        live.push(gossip.self_chitchat_id().clone());
+
+        let heard = self.detector.list_heard();
+        change_own_state(&self.shared, gossip, |own| own.set(KEY_HEARD, &heard));
+        self.copy_states(gossip, live)
+    }
+
+    fn observe<'a>(&self, member: &Member, state: &'a NodeState) -> Observation<'a> {
+        let heartbeat_at = self.shared.last_heartbeat.get(member);
+        Observation {
+            member: member.clone(),
+            heard_at: heartbeat_at.max(self.shared.last_gossip.get(member)),
+            gossip_count: state.heartbeat().into(),
+            heard_list: state.get(KEY_HEARD),
+        }
+    }
+
+    /// Updates [`Self::live`], and returns whether it has changed.
+    fn copy_states(&mut self, gossip: &Chitchat, live: Vec<ChitchatId>) -> bool {
+        let count = self.live.len();
+        self.live.retain(|id, _| live.contains(id));
+        let mut has_changed = self.live.len() < count;
+
+        for id in live {
+            if let Some(state) = gossip.node_state(&id)
+                && self.live.get(&id).map(NodeState::max_version) < Some(state.max_version())
+            {
+                self.live.insert(id, state.clone());
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    async fn refresh(&mut self) {
+        self.removed = removals::read_all(self.live.values());
+        let others = self.live.iter().filter_map(|(id, state)| {
+            let member = parse_process(id, state)?;
             self.is_valid_peer(&member).then_some((member.node, state))
         });
         self.shared.config.board.update_peer_notes(others);
-        let changed = self.update(&snapshot);
+        let changed = self.update();
         if self.forget_removed().await || changed {
             self.publish_members().await;
         }
@@ -158,13 +225,13 @@ impl MemberTracker {
         self.shared.emit(NetEvent::Gossip(gossip)).await;
     }
 
-    /// Applies a snapshot of the live nodes, and returns whether anything changed.
-    fn update(&mut self, snapshot: &LiveNodes) -> bool {
+    /// Applies the states of the live nodes, and returns whether anything changed.
+    fn update(&mut self) -> bool {
         let before = self.members.clone();
         for member in self.members.values_mut() {
             member.alive = false;
         }
-        for (id, state) in snapshot {
+        for (id, state) in &self.live {
             let Some(member) = parse_member(id, state) else {
                 continue;
             };
@@ -178,7 +245,7 @@ impl MemberTracker {
                 self.members.insert(member.member.node.clone(), member);
             }
         }
-        self.keep_recently_heard(&before);
+
         while self.members.len() > MAX_MEMBERS {
             let dead = self.members.values().filter(|member| !member.alive);
             let Some(oldest) = dead.min_by_key(|member| member.generation) else {
@@ -188,30 +255,6 @@ impl MemberTracker {
             self.members.remove(&oldest);
         }
         self.members != before
-    }
-
-    /// Keeps the nodes alive that were alive before and have not been silent for long.
-    fn keep_recently_heard(&mut self, before: &BTreeMap<NodeName, MemberInfo>) {
-        let now = clock::instant();
-        self.health.check(now);
-        self.recheck_at = None;
-        for (node, member) in &mut self.members {
-            if member.alive || !before.get(node).is_some_and(|before| before.alive) {
-                continue;
-            }
-            let min_silence = self.shared.config.gossip.min_silence;
-            let grace_end = self.shared.last_heard.grace_deadline(
-                &member.member,
-                now,
-                min_silence,
-                &self.health,
-            );
-            if let Some(until) = grace_end {
-                member.alive = true;
-                let next = self.recheck_at.map_or(until, |next| next.min(until));
-                self.recheck_at = Some(next);
-            }
-        }
     }
 
     /// Removes members that have been gone for too long. Returns whether there were any.
@@ -274,17 +317,6 @@ impl MemberTracker {
             self.shared.dial(member.address);
         }
     }
-
-    /// Gossips with nodes that are linked but not alive according to gossip. They were on the other
-    /// side of a partition.
-    fn gossip_with_unknown_links(&self, handle: &ChitchatHandle) {
-        for link in self.shared.registry().links() {
-            let existing = self.members.get(&link.member.node);
-            if !existing.is_some_and(|member| member.alive) {
-                gossip_with(handle, link.address);
-            }
-        }
-    }
 }
 
 /// Changes this process's published state. The library sends under the same lock, so the new
@@ -295,14 +327,16 @@ pub(super) async fn update_own_state(
     change: impl Fn(&mut NodeState),
 ) {
     handle
-        .with_chitchat(|gossip| {
-            let own = gossip.self_node_state();
-            change(own);
-            shared
-                .gossip_version
-                .store(own.max_version(), Ordering::Relaxed);
-        })
+        .with_chitchat(|gossip| change_own_state(shared, gossip, &change))
         .await;
+}
+
+fn change_own_state(shared: &NetworkState, gossip: &mut Chitchat, change: impl Fn(&mut NodeState)) {
+    let own = gossip.self_node_state();
+    change(own);
+    shared
+        .gossip_version
+        .store(own.max_version(), Ordering::Relaxed);
 }
 
 fn gossip_with(handle: &ChitchatHandle, address: SocketAddr) {
@@ -310,19 +344,16 @@ fn gossip_with(handle: &ChitchatHandle, address: SocketAddr) {
     let _ = handle.gossip(address);
 }
 
-/// Sleeps until the deadline, or forever if there is none.
-async fn wait_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => sleep_until(deadline).await,
-        None => std::future::pending().await,
-    }
+fn parse_process(id: &ChitchatId, state: &NodeState) -> Option<Member> {
+    Some(Member {
+        node: NodeName::parse(&id.node_id).ok()?,
+        incarnation: Incarnation::parse(state.get(KEY_INCARNATION)?)?,
+    })
 }
 
 fn parse_member(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
-    let node = NodeName::parse(&id.node_id).ok()?;
-    let incarnation = Incarnation::parse(state.get(KEY_INCARNATION)?)?;
     Some(MemberInfo {
-        member: Member { node, incarnation },
+        member: parse_process(id, state)?,
         generation: id.generation_id,
         address: id.gossip_advertise_addr,
         alive: true,

@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::board::GossipBoard;
 use super::config::NetworkConfig;
-use super::last_heard::LastHeard;
+use super::failure_detector::LastHeard;
 use super::link_metrics::{LinkMetrics, lane_name};
 use super::panic_guard::PanicFuse;
 use super::peers::{LinkInfo, LinkRegistry, MAX_ADDRESSES};
@@ -162,7 +162,8 @@ impl Network {
             dial_queue,
             gossip_now,
             members: watch::channel(Vec::new()).0,
-            last_heard: LastHeard::default(),
+            last_heartbeat: LastHeard::default(),
+            last_gossip: LastHeard::default(),
             generation: AtomicU64::new(config.generation),
             gossip_version: AtomicU64::default(),
             process_filter: Mutex::default(),

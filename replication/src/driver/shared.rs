@@ -11,7 +11,7 @@ use castor_proto::hello::ClusterTag;
 use castor_proto::ids::{Member, ZoneName};
 use castor_proto::message::{FAST_LANE_STREAMS, Lane, Phase};
 use castor_proto::seal::{KeyRing, NodeSigner};
-use castor_proto::version::{VersionRange, WireVersion};
+use castor_proto::version::{MIN_UNRESTRICTED, VersionRange, WireVersion};
 use chitchat::ChitchatMessage;
 use quinn::{ClientConfig, Endpoint, ServerConfig};
 use tokio::sync::{mpsc, watch};
@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use super::clock;
 use super::config::NetworkConfig;
+use super::failure_detector::LastHeard;
 use super::gossip_filter::ProcessFilter;
-use super::last_heard::LastHeard;
 use super::link_metrics::{LinkMetrics, lane_name};
 use super::panic_guard::PanicFuse;
 use super::peers::LinkRegistry;
@@ -93,7 +93,8 @@ pub(super) struct NetworkState {
     /// Addresses to gossip with at once, because a link to them has come up.
     pub(super) gossip_now: mpsc::Sender<SocketAddr>,
     pub(super) members: watch::Sender<Vec<MemberInfo>>,
-    pub(super) last_heard: LastHeard,
+    pub(super) last_heartbeat: LastHeard,
+    pub(super) last_gossip: LastHeard,
     /// The start time by which gossip knows this process; incremented when gossip restarts.
     pub(super) generation: AtomicU64,
     /// The latest version of this process's gossip state.
@@ -119,8 +120,8 @@ impl NetworkState {
         *self.advertise.borrow()
     }
 
-    /// Returns the wire versions that this node accepts. Once the upgrade is finished, that is only
-    /// the newest.
+    /// Returns the wire versions that this node accepts. Once the upgrade is finished, these are only
+    /// the ones that restrict nothing.
     pub(super) fn wire_versions(&self) -> VersionRange {
         self.wire_versions_in(*self.upgrade.borrow())
     }
@@ -129,7 +130,7 @@ impl NetworkState {
         let all = self.config.wire;
         match upgrade {
             UpgradeState::Finished => VersionRange {
-                min: all.max,
+                min: MIN_UNRESTRICTED.number().max(all.min).min(all.max),
                 ..all
             },
             UpgradeState::None | UpgradeState::Open => all,

@@ -120,6 +120,20 @@ fn simultaneous_dials_yield_one_connection() {
 }
 
 #[test]
+fn version_3_links_although_an_upgrade_is_finished() {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
+
+    for (wire_a, wire_b) in [(WireVersion::V3, CURRENT), (CURRENT, WireVersion::V3)] {
+        let mut first = start(&fixture, "n1", loopback, &[], wire_a);
+        first.network.set_upgrade(UpgradeState::Finished);
+        let second = start(&fixture, "n2", loopback, &[first.address()], wire_b);
+
+        assert_linked(&mut [first, second], 1);
+    }
+}
+
+#[test]
 fn older_version_uses_one_connection_per_direction() {
     let fixture = NetFixture::new("blue");
     let loopback = ([127, 0, 0, 1], 0).into();

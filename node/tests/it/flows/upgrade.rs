@@ -1,6 +1,6 @@
 //! Tests finishing a rolling upgrade.
 
-use castor_proto::version::CURRENT;
+use castor_proto::version::MIN_UNRESTRICTED;
 use castor_replication::engine::UpgradeState;
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ async fn finish_upgrade(cluster: &TestCluster) -> (String, u16, Value) {
 #[tokio::test]
 async fn upgrade_finishes_only_when_all_nodes_are_upgraded() {
     let mut cluster = TestCluster::start(2, ClusterOptions::default()).await;
-    let older = (CURRENT.number() - 1).to_string();
+    let older = (MIN_UNRESTRICTED.number() - 1).to_string();
     cluster.add_node(&[("cluster.wire_max", &older)]).await;
     let is_open = || cluster.nodes[0].handle.store().upgrade() == UpgradeState::Open;
     cluster

@@ -13,7 +13,7 @@ use castor_proto::ticket::TicketKey;
 use crate::config::{MS, Micros};
 
 /// The longest time a change is in flight in a healthy cluster. A session use waits for the next
-/// heartbeat (rule 18).
+/// tick (rule 49).
 pub(crate) const MAX_FLIGHT_TIME: Micros = 500 * MS;
 
 /// How long a change is kept. It may have arrived before the peer responded, or during the wait

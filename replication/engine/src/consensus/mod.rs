@@ -21,6 +21,7 @@
 pub(crate) mod acceptor;
 pub(crate) mod codes;
 pub(crate) mod proposer;
+mod quorum;
 pub(crate) mod single_use;
 pub(crate) mod view;
 pub(crate) mod vote_recovery;

@@ -1,42 +1,51 @@
 //! Chooses the view of a service or proxy ticket (rule 2).
 //!
 //! A view has an odd number of distinct members and starts with the issuer. The caller determines
-//! which nodes are eligible.
+//! which nodes are eligible. They form a ring, and an issuer's partners are its successors there. The
+//! partners thus stay the same, so that many tickets share an envelope, and every node is a partner
+//! equally often.
 
-use castor_proto::ids::Member;
+use castor_proto::ids::{Member, ZoneName};
 
-use crate::random::SeededRng;
-
-/// Another node that can be in the view.
-pub(crate) struct ViewCandidate {
-    pub(crate) member: Member,
-    /// Whether it is in the issuer's zone. Nodes without a zone count as one zone.
-    pub(crate) is_same_zone: bool,
+/// A node that can be in the view. The order of the fields is that of the ring.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ViewCandidate<'a> {
+    /// Nodes without a zone count as one zone.
+    pub(crate) zone: Option<&'a ZoneName>,
+    pub(crate) member: &'a Member,
 }
 
 /// Chooses up to `max_size` members: a majority from the issuer's zone, and the rest from other
 /// zones. If either group is too small, the other makes up the difference.
-pub(crate) fn choose_view(
-    issuer: Member,
-    mut others: Vec<ViewCandidate>,
+pub(crate) fn choose_view<'a>(
+    issuer: ViewCandidate<'a>,
+    others: impl Iterator<Item = ViewCandidate<'a>>,
     max_size: usize,
-    random: &mut SeededRng,
 ) -> Vec<Member> {
-    let limit = max_size.min(others.len() + 1);
+    let mut ring: Vec<ViewCandidate<'a>> = others.chain([issuer]).collect();
+    ring.sort_unstable();
+
+    let limit = max_size.min(ring.len());
     let size = if limit % 2 == 1 { limit } else { limit - 1 };
-    let mut view = Vec::with_capacity(size);
-    view.push(issuer);
-    while view.len() < size && !others.is_empty() {
-        let wants_same_zone = view.len() <= size / 2;
-        let matches_zone = |index: &usize| others[*index].is_same_zone == wants_same_zone;
-        let mut indices: Vec<usize> = (0..others.len()).filter(matches_zone).collect();
-        if indices.is_empty() {
-            indices = (0..others.len()).collect();
-        }
-        let index = indices[random.u64() as usize % indices.len()];
-        view.push(others.swap_remove(index).member);
+    let zones = ring.chunk_by(|a, b| a.zone == b.zone);
+    let largest_zone = zones.map(<[_]>::len).max().unwrap_or(0);
+
+    let zone_start = ring.partition_point(|node| node.zone < issuer.zone);
+    ring.rotate_left(zone_start);
+    let zone_size = ring.partition_point(|node| node.zone == issuer.zone);
+    let (near, far) = ring.split_at_mut(zone_size);
+
+    let rank = near.partition_point(|node| *node < issuer);
+    near.rotate_left(rank);
+
+    // All issuers skip the same distance. Otherwise a whole zone would choose the node that follows it.
+    if let Some(offset) = (rank + largest_zone - zone_size).checked_rem(far.len()) {
+        far.rotate_left(offset);
     }
-    view
+
+    let near_count = size - far.len().min(size / 2);
+    let members = near.iter().take(near_count).chain(&*far).take(size);
+    members.map(|node| node.member.clone()).collect()
 }
 
 #[cfg(test)]
@@ -47,37 +56,43 @@ mod tests {
 
     use super::*;
 
-    fn member(name: String) -> Member {
-        Member {
-            node: NodeName::parse(&name).unwrap(),
-            incarnation: Incarnation([1; 16]),
+    /// Returns the view of each node, as indices. Each character is the zone of one node.
+    fn choose_views(zones: &str, max_size: usize) -> Vec<Vec<usize>> {
+        let zones: Vec<ZoneName> = zones
+            .chars()
+            .map(|zone| ZoneName::parse(&zone.to_string()).unwrap())
+            .collect();
+        let members: Vec<Member> = (0..zones.len())
+            .map(|index| Member {
+                node: NodeName::parse(&format!("n{index}")).unwrap(),
+                incarnation: Incarnation([1; 16]),
+            })
+            .collect();
+        let candidate = |index: usize| ViewCandidate {
+            zone: Some(&zones[index]),
+            member: &members[index],
+        };
+
+        let mut views = Vec::new();
+        for issuer in 0..members.len() {
+            let others = (0..members.len()).filter(|other| *other != issuer);
+            let view = choose_view(candidate(issuer), others.map(candidate), max_size);
+
+            assert_eq!(view[0], members[issuer]);
+            assert_eq!(view.iter().collect::<BTreeSet<_>>().len(), view.len());
+            let indices = view.iter().map(|it| members.binary_search(it).unwrap());
+            views.push(indices.collect());
         }
+        views
     }
 
-    /// Returns how many members of the view are inside and outside the issuer's zone. Asserts that
-    /// every seed gives the same counts.
+    /// Returns how many members of the view are inside and outside the issuer's zone.
     fn zone_split(near: usize, far: usize, max_size: usize) -> (usize, usize) {
-        let mut shapes = BTreeSet::new();
-        for seed in 0..50 {
-            let candidate = |kind: &'static str, is_same_zone| {
-                move |i| ViewCandidate {
-                    member: member(format!("{kind}{i}")),
-                    is_same_zone,
-                }
-            };
-            let others = (0..near).map(candidate("near", true));
-            let others = others.chain((0..far).map(candidate("far", false)));
-            let issuer = member("issuer".to_owned());
-            let mut random = SeededRng::new(&[seed; 32]);
-            let view = choose_view(issuer.clone(), others.collect(), max_size, &mut random);
-            assert_eq!(view.first(), Some(&issuer));
-            assert_eq!(view.iter().collect::<BTreeSet<_>>().len(), view.len());
-            let elsewhere = view.iter().filter(|m| m.node.as_str().starts_with("far"));
-            let elsewhere = elsewhere.count();
-            shapes.insert((view.len() - elsewhere, elsewhere));
-        }
-        assert_eq!(shapes.len(), 1, "{shapes:?}");
-        shapes.pop_first().unwrap()
+        let zones = "b".repeat(near + 1) + &"a".repeat(far);
+        let view = &choose_views(&zones, max_size)[0];
+
+        let inside = view.iter().filter(|index| **index <= near).count();
+        (inside, view.len() - inside)
     }
 
     #[test]
@@ -106,20 +121,15 @@ mod tests {
         assert_eq!(zone_split(0, 0, 5), (1, 0));
     }
 
-    /// Covers both a single zone and no zones at all.
     #[test]
-    fn without_zones_every_node_can_be_chosen() {
-        let mut chosen = BTreeSet::new();
-        for seed in 0..50 {
-            let others = (0..4).map(|i| ViewCandidate {
-                member: member(format!("n{i}")),
-                is_same_zone: true,
-            });
-            let mut random = SeededRng::new(&[seed; 32]);
-            let view = choose_view(member("me".into()), others.collect(), 3, &mut random);
-            assert_eq!(view.len(), 3);
-            chosen.extend(view.into_iter().skip(1).map(|member| member.node));
+    fn every_node_has_each_place_in_one_view() {
+        for zones in ["aaaaaaaaa", "abababab", "abcabcabc", "abcabcab", "abcde"] {
+            let views = choose_views(zones, 3);
+
+            for place in 0..3 {
+                let nodes: BTreeSet<usize> = views.iter().map(|view| view[place]).collect();
+                assert_eq!(nodes.len(), zones.len(), "{zones}: {views:?}");
+            }
         }
-        assert_eq!(chosen.len(), 4);
     }
 }

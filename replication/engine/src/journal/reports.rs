@@ -14,6 +14,9 @@ use crate::membership::peers::Peer;
 const ACTIVE_INTERVAL: Micros = 5_000 * MS;
 const STARTING_INTERVAL: Micros = 200 * MS;
 
+/// Limits the repeated reports of a starting node in a large cluster.
+const STARTING_INTERVAL_PER_PEER: Micros = 50 * MS;
+
 impl Engine {
     pub(crate) fn on_journal_report(&mut self, from: &Member, report: JournalReport) {
         let Some(peer) = self.peers.by_member_mut(from) else {
@@ -56,7 +59,7 @@ impl Engine {
             let interval = if are_active {
                 ACTIVE_INTERVAL
             } else {
-                STARTING_INTERVAL
+                STARTING_INTERVAL.max(STARTING_INTERVAL_PER_PEER * self.peers.len() as u64)
             };
             peer.journal.sent != Some(self.summarize_report(&peer.member, health))
                 || peer.journal.sent_at < peer.linked_at

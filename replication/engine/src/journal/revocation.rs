@@ -45,21 +45,6 @@ pub(super) struct JournalWaits {
 }
 
 impl Engine {
-    /// Adds the linked peers that have not subscribed yet and that gossip has not seen. They do not
-    /// count as absent, but may have the session on disk.
-    pub(crate) fn add_new_peers(&self, mut peers: Vec<Member>) -> Vec<Member> {
-        if self.config.has_journal {
-            let is_new = |peer: &&Peer| peer.is_reachable() && !peer.must_acknowledge();
-            peers.extend(
-                self.peers
-                    .iter()
-                    .filter(is_new)
-                    .map(|peer| peer.member.clone()),
-            );
-        }
-        peers
-    }
-
     /// Starts to write the tombstone that delta `seq` has published. Returns `None` without a
     /// journal.
     pub(crate) fn write_revocation(

@@ -3,6 +3,7 @@
 use castor_proto::message::Phase;
 
 use crate::config::Micros;
+use crate::tickets::issue::RESERVE_DELAY;
 use crate::timers::Timer;
 use crate::{Engine, EngineEvent, MS, Reply};
 
@@ -12,6 +13,8 @@ const POLL_INTERVAL: Micros = 50 * MS;
 #[derive(Default)]
 pub(crate) struct DrainState {
     deadline: Option<Micros>,
+    /// By then the issuers have sent the tickets for which this node was in reserve (rule 48).
+    not_before: Micros,
     drained: bool,
 }
 
@@ -23,6 +26,7 @@ impl Engine {
         }
         self.drain = DrainState {
             deadline: Some(self.now.mono + self.config.drain_timeout),
+            not_before: self.now.mono + RESERVE_DELAY + self.config.tick_interval + POLL_INTERVAL,
             drained: false,
         };
         // The draining phase implies a complete store, so only a bootstrapped node may announce it.
@@ -79,6 +83,7 @@ impl Engine {
             return true;
         }
         live.all(|peer| peer.outbound.acked >= head)
+            && self.now.mono >= self.drain.not_before
             && !self.owes_report()
             && !self
                 .single_use

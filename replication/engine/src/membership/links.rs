@@ -1,22 +1,11 @@
-//! Tracks the presence, round-trip time and clock offset of peers from link events, heartbeats and
-//! gossip.
+//! Tracks the presence of peers from link events and gossip.
 
 use castor_proto::ids::{Member, NodeName};
-use castor_proto::message::{PeerMessage, Phase};
-use castor_proto::time::TicketTime;
 use castor_proto::version::{self, WireVersion};
 
 use crate::membership::peers::GossipLiveness;
-use crate::status::is_bootstrapping;
 use crate::stream::log::StreamCursor;
-use crate::{Engine, EngineEvent, GossipMember, MS, MemberRemoval, UpgradeState};
-
-/// A link is suspect after this many heartbeat intervals of silence.
-const SUSPECT_AFTER_PINGS: u64 = 3;
-
-/// A node sends its own heartbeat at least this often, to measure the round trip and the clock
-/// offset.
-const MAX_INTERVALS_WITHOUT_PING: u64 = 4;
+use crate::{Engine, EngineEvent, GossipMember, MemberRemoval, UpgradeState};
 
 impl Engine {
     pub(crate) fn on_link_up(&mut self, member: &Member) {
@@ -53,7 +42,7 @@ impl Engine {
         if let Some(peer) = self.peers.by_member_mut(member) {
             peer.wire = Some(wire);
         }
-        if wire < version::CURRENT {
+        if wire < version::MIN_UNRESTRICTED {
             self.advance_upgrade(UpgradeState::Open);
         }
     }
@@ -165,133 +154,6 @@ impl Engine {
         }
     }
 
-    /// Sends a heartbeat on every link.
-    pub(crate) fn ping_all(&mut self) {
-        let linked = self.peers.iter().filter(|peer| peer.is_linked);
-        for member in linked.map(|peer| peer.member.clone()).collect::<Vec<_>>() {
-            self.ping(&member);
-        }
-    }
-
-    /// Sends the heartbeats that are due. Links that stay silent become suspect.
-    pub(crate) fn send_due_pings(&mut self) {
-        let interval = self.config.ping_interval;
-        let cutoff = self.now.mono.saturating_sub(SUSPECT_AFTER_PINGS * interval);
-        let mut linked = Vec::new();
-        for peer in self.peers.iter_mut().filter(|peer| peer.is_linked) {
-            peer.suspect |= peer.heard_at < cutoff;
-            linked.push(peer.member.clone());
-        }
-        for member in linked {
-            if !self.has_recent_ping(&member) {
-                self.ping(&member);
-            }
-            self.resubscribe(&member);
-        }
-        self.forget_stale_peers();
-    }
-
-    /// Returns whether the peer's heartbeat arrived within the last interval. The pong then carried
-    /// everything that a ping would, and skipping the ping halves the wakeups of an idle pair. This
-    /// applies only between ready nodes, so that bootstrapping and draining are not delayed.
-    fn has_recent_ping(&self, member: &Member) -> bool {
-        let (now, interval) = (self.now.mono, self.config.ping_interval);
-        let ready = Some(Phase::Ready);
-        self.announced_phase() == Phase::Ready
-            && self.peers.by_member(member).is_some_and(|peer| {
-                let (pinged_at, announced) = peer.last_ping;
-                peer.phase == ready
-                    && announced == ready
-                    && !peer.suspect
-                    && !peer.is_presumed_dead()
-                    && peer.ping_received_at + interval > now
-                    && pinged_at + MAX_INTERVALS_WITHOUT_PING * interval > now
-            })
-    }
-
-    /// Heartbeats can be reordered, so their timestamps are strictly increasing.
-    fn ping(&mut self, to: &Member) {
-        self.pinged_at = self.now.mono.max(self.pinged_at + 1);
-        let (sent, phase) = (self.pinged_at, self.announced_phase());
-        if let Some(peer) = self.peers.by_member_mut(to) {
-            peer.last_ping = (self.now.mono, Some(phase));
-            peer.heartbeat_at = self.now.mono;
-        }
-        self.send(to, PeerMessage::Ping { sent, phase });
-    }
-
-    pub(crate) fn on_ping(&mut self, from: &Member, sent: u64, phase: Phase) {
-        let pong = PeerMessage::Pong {
-            sent,
-            wall: self.ticket_time(),
-            phase: self.announced_phase(),
-        };
-        self.send(from, pong);
-        if let Some(peer) = self.peers.by_member_mut(from) {
-            peer.ping_received_at = self.now.mono;
-            peer.heartbeat_at = self.now.mono;
-        }
-        self.record_phase(from, sent, phase);
-    }
-
-    pub(crate) fn on_pong(
-        &mut self,
-        from: &Member,
-        sent: u64,
-        peer_time: TicketTime,
-        phase: Phase,
-    ) {
-        let rtt = self.now.mono.saturating_sub(sent);
-        let mut changed = false;
-        if let Some(peer) = self.peers.by_member_mut(from) {
-            peer.record_rtt(rtt);
-            if sent >= peer.last_acked_ping.max(peer.linked_at) {
-                changed = peer.pong_phase != Some(phase);
-                peer.pong_phase = Some(phase);
-            }
-            peer.last_acked_ping = peer.last_acked_ping.max(sent);
-        }
-        if rtt < 1_000 * MS || self.clock.offset(&from.node).is_none() {
-            let bootstrapped = !is_bootstrapping(Some(phase));
-            self.clock
-                .record_offset(&from.node, peer_time, bootstrapped, rtt, self.now);
-        }
-        if changed {
-            self.recheck_bootstrap();
-        }
-    }
-
-    /// Records the phase from a peer's ping, unless a later ping has already arrived. Pongs cannot
-    /// be ordered against pings, so only the bootstrap uses their phase.
-    fn record_phase(&mut self, from: &Member, sent: u64, phase: Phase) {
-        let Some(peer) = self.peers.by_member_mut(from) else {
-            return;
-        };
-        if sent < peer.phase_sent_at {
-            return;
-        }
-        peer.phase_sent_at = sent;
-        if peer.phase != Some(phase) {
-            peer.phase = Some(phase);
-            peer.outbound
-                .gap
-                .take_if(|gap| gap.is_initial && is_bootstrapping(Some(phase)));
-            self.recheck_bootstrap();
-            self.repair_gap(from);
-            self.repair_if_due(from);
-        }
-    }
-
-    /// Returns the phase to announce. A node with an unsynchronized clock does not announce
-    /// `Ready`, which keeps it out of views.
-    fn announced_phase(&self) -> Phase {
-        match self.phase {
-            Phase::Ready if !self.clock.is_synchronized() => Phase::Draining,
-            Phase::Empty if !self.store.is_empty() => Phase::Bootstrapping,
-            phase => phase,
-        }
-    }
-
     pub(crate) fn fence_self(&mut self) {
         if !self.fenced {
             self.fenced = true;
@@ -301,7 +163,7 @@ impl Engine {
 
     /// Forgets peers that have been neither linked nor alive for too long. Their lag is no longer
     /// reported.
-    fn forget_stale_peers(&mut self) {
+    pub(crate) fn forget_stale_peers(&mut self) {
         let cutoff = self.now.mono.saturating_sub(self.config.forget_after);
         let stale: Vec<NodeName> = self
             .peers

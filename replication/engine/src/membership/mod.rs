@@ -1,5 +1,4 @@
-//! Membership and failure detection: Scuttlebutt gossip with a phi accrual detector, and heartbeats
-//! on each link.
+//! Membership and failure detection: Scuttlebutt gossip, and heartbeats on each link.
 //!
 //! The driver runs the gossip (chitchat) and reports its results. The engine combines them with the
 //! state of its own links. Timeouts follow the measured round trip, estimated as in TCP (RFC 6298).
@@ -13,6 +12,7 @@
 //! prefer it (rules 38 and 39).
 
 pub(crate) mod drain;
+mod heartbeats;
 pub(crate) mod links;
 pub(crate) mod peers;
 pub(crate) mod reachability;

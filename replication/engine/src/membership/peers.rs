@@ -85,6 +85,8 @@ pub(crate) struct Peer {
     pub(crate) linked_at: Micros,
     /// Whether it missed a response and has sent nothing since.
     pub(crate) suspect: bool,
+    /// The same for the shorter delay of rule 48. It is then asked last, but stays in new views.
+    pub(crate) is_late: bool,
     /// Whether it has not acknowledged in time and has not caught up since.
     pub(crate) lagging: bool,
     /// Whether a repair with it must still run, or run again.
@@ -105,10 +107,9 @@ pub(crate) struct Peer {
     pub(crate) heard_at: Micros,
     /// The send time of the latest ping that it has responded to.
     pub(crate) last_acked_ping: Micros,
-    /// When this node last sent it a heartbeat, and the phase in it.
-    pub(crate) last_ping: (Micros, Option<Phase>),
-    pub(crate) ping_received_at: Micros,
-    /// When a ping was last sent or received. Deferred messages travel with pings and pongs.
+    /// The phase in the last ping that this node has sent it.
+    pub(crate) announced_phase: Option<Phase>,
+    /// When its last ping or pong arrived.
     pub(crate) heartbeat_at: Micros,
     /// When gossip declared it dead.
     pub(crate) died_at: Micros,
@@ -130,6 +131,7 @@ impl Peer {
             pong_phase: None,
             linked_at: 0,
             suspect: false,
+            is_late: false,
             lagging: false,
             repair_due: false,
             fenced: false,
@@ -142,8 +144,7 @@ impl Peer {
             rttvar: 0,
             heard_at: 0,
             last_acked_ping: 0,
-            last_ping: (0, None),
-            ping_received_at: 0,
+            announced_phase: None,
             heartbeat_at: 0,
             died_at: 0,
             outbound,
@@ -182,6 +183,11 @@ impl Peer {
     /// Whether exactly this incarnation is linked or believed alive.
     pub(crate) fn is_present(&self) -> bool {
         self.is_linked || self.gossip == GossipLiveness::Alive
+    }
+
+    /// Returns whether its link is known to have at least this wire version.
+    pub(crate) fn speaks(&self, wire: WireVersion) -> bool {
+        self.wire >= Some(wire)
     }
 
     /// Returns the newest wire version that it is known to support, or 0 if unknown.
@@ -287,6 +293,10 @@ impl PeerTable {
             .filter(|peer| peer.member == *member)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.by_name.values()
     }
@@ -350,12 +360,21 @@ impl PeerTable {
         }
     }
 
+    pub(crate) fn mark_late(&mut self, member: &Member) {
+        if let Some(peer) = self.by_member_mut(member) {
+            peer.is_late = true;
+        }
+    }
+
     /// Returns the peers whose acknowledgments to wait for, and the number skipped. Without
     /// `strict`, as for a new session, lagging peers are skipped so that they do not delay every
     /// request.
     pub(crate) fn required_acks(&self, strict: bool) -> (Vec<Member>, usize) {
-        // Rules 15 and 16 include peers that are not ready.
-        let required_acks: Vec<_> = self.iter().filter(|peer| peer.must_acknowledge()).collect();
+        // Rules 15 and 16 include peers that are not ready. One that has not even subscribed may
+        // already have the session of a logout, from its disk or from another node's stream.
+        let is_required = |peer: &&Peer| peer.must_acknowledge() || (strict && peer.is_reachable());
+        let required_acks: Vec<_> = self.iter().filter(is_required).collect();
+
         let awaited: Vec<Member> = required_acks
             .iter()
             .filter(|peer| strict || !peer.lagging)

@@ -46,13 +46,19 @@ impl Engine {
         }
     }
 
-    /// Finishes the upgrade at an operator's request. Refused while a known node lacks the newest
+    /// Finishes the upgrade at an operator's request. Refused while a known node lacks the required
     /// wire version, or this node is not ready.
     pub(crate) fn finish_upgrade(&mut self, command_id: u64) {
-        let newest = version::CURRENT.number();
-        let behind = self.peers.iter().filter(|peer| peer.newest_wire() < newest);
+        let required = version::MIN_UNRESTRICTED.number();
+        let behind = self
+            .peers
+            .iter()
+            .filter(|peer| peer.newest_wire() < required);
         let mut behind: Vec<NodeName> = behind.map(|peer| peer.member.node.clone()).collect();
-        if self.config.wire < version::CURRENT || !self.is_ready() || self.has_silent_seeds() {
+        if self.config.wire < version::MIN_UNRESTRICTED
+            || !self.is_ready()
+            || self.has_silent_seeds()
+        {
             behind.push(self.config.me.node.clone());
         }
         if behind.is_empty() {

@@ -12,7 +12,7 @@ use castor_proto::version::WireVersion;
 use crate::membership::peers::Peer;
 use crate::status::is_bootstrapping;
 use crate::timers::Timer;
-use crate::{Engine, EngineEvent, MS, Output, ProtocolViolation, stats};
+use crate::{Engine, EngineEvent, MS, Micros, Output, ProtocolViolation, stats};
 
 /// Longest pause before an unacknowledged batch is sent again.
 const MAX_RESEND_DELAY: u64 = 2_000 * MS;
@@ -355,19 +355,16 @@ impl Engine {
                 let deferrable_since = self.stream.deferrable_since(peer.outbound.next);
                 let due_at = match deferrable_since.filter(|_| !draining && self.records_uses(peer))
                 {
-                    Some(since) if since <= peer.heartbeat_at => mono,
-                    // Keep batching if the heartbeat is late, as after two have crossed.
-                    Some(_) => {
-                        peer.heartbeat_at.max(peer.outbound.sent_at)
-                            + self.config.ping_interval * 5 / 4
-                    }
+                    Some(since) if since <= self.ticked_at => mono,
+                    Some(_) => Micros::MAX,
                     None => peer.outbound.sent_at + pace,
                 };
                 let full = self
                     .stream
                     .fills_batch(peer.outbound.next, max_deltas, max_bytes);
                 let due = full || mono >= due_at || self.stream.is_awaited(peer.outbound.next);
-                if !due {
+                // The tick has a timer of its own.
+                if !due && due_at < Micros::MAX {
                     next_due = Some(next_due.map_or(due_at, |next_due: u64| next_due.min(due_at)));
                 }
                 due

@@ -27,10 +27,17 @@ impl Engine {
     /// Generates a ticket id with tags for these nodes.
     pub(crate) fn new_ticket_id(&mut self, kind: TicketKind, nodes: &[&NodeName]) -> TicketId {
         self.sequence += 1;
+        let sequence = match kind {
+            TicketKind::St | TicketKind::Pt => {
+                self.routing_hint.to_sequence(self.sequence, nodes.len())
+            }
+            _ => self.sequence,
+        };
+
         let random = random_part(&mut |bytes| self.random.fill(bytes));
         let parts = IdParts {
             kind,
-            sequence: self.sequence,
+            sequence,
             random: &random,
             nodes,
         };

@@ -88,7 +88,7 @@ impl Engine {
             None => {}
         }
         if let Some(op) = self.claims.remove(rpc) {
-            return self.on_search_reply(rpc, op, from);
+            return self.on_search_reply(rpc, op, from, entry.and_then(|entry| entry.decided));
         }
         let Some(mut op) = self.finds.remove(rpc) else {
             return;

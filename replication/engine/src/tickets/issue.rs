@@ -1,5 +1,5 @@
 //! Issues service and proxy tickets: chooses a view, and stores the ticket there before the redirect (rules
-//! 2, 3 and 15).
+//! 2, 3, 15 and 48).
 
 use std::sync::Arc;
 
@@ -8,21 +8,20 @@ use castor_proto::fields::Fields;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::limits;
 use castor_proto::message::{PeerMessage, VoteRefusal};
-use castor_proto::ticket::TicketBody;
-use castor_proto::time::TicketTime;
+use castor_proto::ticket::{TicketBody, TicketKey};
+use castor_proto::version::WireVersion;
 
+use crate::config::{MS, Micros};
 use crate::consensus::single_use::SingleUseBody;
 use crate::consensus::view::{self, ViewCandidate};
-use crate::membership::peers::Peer;
 use crate::timers::Timer;
 use crate::{
     CreateTicketError, Engine, Issued, NewSingleUseTicket, ProtocolViolation, Reply, UpgradeState,
     stats,
 };
 
-/// Concurrent tickets share a view within intervals of this length. A longer one would load the
-/// peers unevenly.
-const VIEW_SHARING_MS: u64 = 8;
+/// Most tickets are validated within this time, and so never reach the members in reserve.
+pub(crate) const RESERVE_DELAY: Micros = 200 * MS;
 
 /// A ticket that is being issued.
 pub(crate) struct IssueOp {
@@ -33,36 +32,38 @@ pub(crate) struct IssueOp {
     holders: Vec<Member>,
     /// The number of members that have refused.
     refused: usize,
+    /// Members that are asked only after a delay or a refusal.
+    reserve: Vec<Member>,
     attempt: u32,
+    /// The current timer. An earlier one is ignored.
+    step: u32,
+}
+
+/// An issued ticket that some members of its view have not been sent.
+pub(crate) struct DeferredStore {
+    due_at: Micros,
+    key: TicketKey,
+    members: Vec<Member>,
 }
 
 impl Engine {
     pub(crate) fn issue(&mut self, command_id: u64, request: NewSingleUseTicket) {
-        let view = self.share_view().unwrap_or_else(|| self.choose_view());
-        self.issue_with(command_id, request, view, 0);
-    }
-
-    /// Returns the view of a concurrent ticket, if [`Self::choose_view`] could still choose it. The
-    /// tickets then travel in the same envelopes, however many peers there are.
-    fn share_view(&self) -> Option<Vec<Member>> {
-        let body = &self.issues.newest()?.ticket.body;
-        let interval = |time: TicketTime| time.as_millis() / VIEW_SHARING_MS;
-        let is_eligible = |member| self.peers.by_member(member).is_some_and(Peer::is_eligible);
-        let can_share = interval(body.created) == interval(self.ticket_time())
-            && body.view.len() == self.config.view_size
-            && body.view.iter().skip(1).all(is_eligible);
-        can_share.then(|| body.view.clone())
+        self.issue_with(command_id, request, self.choose_view(), 0);
     }
 
     /// Chooses a view from the peers that are alive, ready and linked (rule 2).
-    fn choose_view(&mut self) -> Vec<Member> {
+    fn choose_view(&self) -> Vec<Member> {
+        let issuer = ViewCandidate {
+            zone: self.config.zone.as_ref(),
+            member: &self.config.me,
+        };
         let eligible = self.peers.iter().filter(|peer| peer.is_eligible());
         let others = eligible.map(|peer| ViewCandidate {
-            member: peer.member.clone(),
-            is_same_zone: peer.zone == self.config.zone,
+            zone: peer.zone.as_ref(),
+            member: &peer.member,
         });
-        let (me, max_size) = (self.config.me.clone(), self.config.view_size);
-        view::choose_view(me, others.collect(), max_size, &mut self.random)
+
+        view::choose_view(issuer, others, self.config.view_size)
     }
 
     fn issue_with(
@@ -81,22 +82,24 @@ impl Engine {
         // is acknowledged.
         self.publish_visit(&ticket.body);
         self.store_single_use(&ticket);
-        let op_id = self.op_ids.next();
+
         // The issuer is first in the view.
-        let others = ticket.body.view.get(1..).unwrap_or_default();
-        if others.is_empty() {
+        let mut asked = ticket.body.view.get(1..).unwrap_or_default().to_vec();
+        if asked.is_empty() {
             return self.finish_issue(command_id, ticket.body);
         }
-        for member in others {
-            self.send(
-                member,
-                PeerMessage::Store {
-                    rpc: op_id,
-                    body: Arc::clone(&ticket.bytes),
-                },
-            );
-        }
-        let timeout = self.peers.timeout_for(others, self.config.store_timeout);
+
+        // An older node takes a ticket for unknown as soon as a majority of its view lacks it.
+        let has_older_peer = self
+            .peers
+            .iter()
+            .any(|peer| peer.is_linked && !peer.speaks(WireVersion::V4));
+        let reserve = if has_older_peer {
+            Vec::new()
+        } else {
+            self.split_off_reserve(&mut asked, ticket.body.view.len() / 2)
+        };
+
         let mut holders = Vec::with_capacity(ticket.body.view.len());
         holders.push(self.config.me.clone());
         let op = IssueOp {
@@ -105,11 +108,49 @@ impl Engine {
             ticket,
             holders,
             refused: 0,
+            reserve,
             attempt,
+            step: 0,
         };
-        self.issues.insert(op_id, op);
+        let op_id = self.op_ids.next();
+        self.request_stores(op_id, op, &asked);
+    }
+
+    fn request_stores(&mut self, op_id: u64, mut op: IssueOp, members: &[Member]) {
+        self.send_stores(op_id, &op.ticket.bytes, members);
+
+        let timeout = if op.reserve.is_empty() {
+            self.peers
+                .timeout_for(&op.ticket.body.view, self.config.store_timeout)
+        } else {
+            self.hedge_delay(members)
+        };
+        op.step += 1;
         self.timers
-            .set(self.now.mono + timeout, Timer::Issue(op_id, attempt));
+            .set(self.now.mono + timeout, Timer::Issue(op_id, op.step));
+        self.issues.insert(op_id, op);
+    }
+
+    fn send_stores(&mut self, rpc: u64, body: &Arc<[u8]>, members: &[Member]) {
+        for member in members {
+            let body = Arc::clone(body);
+            self.send(member, PeerMessage::Store { rpc, body });
+        }
+    }
+
+    /// Sends the tickets that are still unused to the rest of their views. These members then wait
+    /// for them in a drain.
+    pub(crate) fn send_deferred_stores(&mut self) {
+        let now = self.now.mono;
+        while let Some(store) = self.deferred_stores.pop_front_if(|it| it.due_at <= now) {
+            let state = self.single_use.get(&store.key);
+            if state.is_some_and(|state| state.decided.is_none())
+                && let Some(body) = self.single_use.bytes(&store.key)
+            {
+                let rpc = self.op_ids.next();
+                self.send_stores(rpc, &body, &store.members);
+            }
+        }
     }
 
     fn build_single_use(
@@ -164,7 +205,7 @@ impl Engine {
         Some(entry)
     }
 
-    /// Publishes the visit to all nodes. The other members of the view record it when they store
+    /// Publishes the visit to all nodes. A majority of the view records it when it stores
     /// the ticket, so it survives a crash of this node and is urgent only if there are no other
     /// members.
     fn publish_visit(&mut self, body: &TicketBody) {
@@ -234,43 +275,56 @@ impl Engine {
             None => op.holders.push(from.clone()),
             Some(_) => op.refused += 1,
         }
+
         let view_size = op.ticket.body.view.len();
         let has_quorum = op.holders.len() > view_size / 2;
         let quorum_impossible = view_size - op.refused <= view_size / 2;
-        if !has_quorum && !quorum_impossible {
+        let needs_reserve = refused.is_some() && !op.reserve.is_empty();
+        if !has_quorum && !quorum_impossible && !needs_reserve {
             return;
         }
         let Some(op) = self.issues.remove(rpc) else {
             return;
         };
+
         if refused == Some(VoteRefusal::Destroyed) {
             self.reply(
                 op.command_id,
                 Reply::Issued(Err(CreateTicketError::SessionEnded)),
             );
         } else if has_quorum {
+            self.deferred_stores.push_back(DeferredStore {
+                due_at: self.now.mono + RESERVE_DELAY,
+                key: op.ticket.key,
+                members: op.reserve,
+            });
             self.finish_issue(op.command_id, op.ticket.body);
+        } else if needs_reserve {
+            self.hedge_store(rpc, op);
         } else {
             self.reissue(op);
         }
     }
 
-    pub(crate) fn on_issue_timeout(&mut self, op_id: u64, attempt: u32) {
-        let Some(op) = self.issues.remove_if(op_id, |op| op.attempt == attempt) else {
+    pub(crate) fn on_issue_timeout(&mut self, op_id: u64, step: u32) {
+        let Some(op) = self.issues.remove_if(op_id, |op| op.step == step) else {
             return;
         };
-        let silent: Vec<Member> = op
-            .ticket
-            .body
-            .view
-            .iter()
-            .filter(|m| !op.holders.contains(m))
-            .cloned()
-            .collect();
-        for member in &silent {
-            self.peers.mark_suspect(member);
+        let view = op.ticket.body.view.iter();
+        let silent = view.filter(|it| !op.holders.contains(it) && !op.reserve.contains(it));
+
+        if op.reserve.is_empty() {
+            silent.for_each(|member| self.peers.mark_suspect(member));
+            self.reissue(op);
+        } else {
+            silent.for_each(|member| self.peers.mark_late(member));
+            self.hedge_store(op_id, op);
         }
-        self.reissue(op);
+    }
+
+    fn hedge_store(&mut self, op_id: u64, mut op: IssueOp) {
+        let reserve = std::mem::take(&mut op.reserve);
+        self.request_stores(op_id, op, &reserve);
     }
 
     /// Retries with a new id, whose view is the members that responded, or finally this node alone.

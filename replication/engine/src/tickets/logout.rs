@@ -36,7 +36,6 @@ impl Engine {
         self.record_logout_owner(key, &me);
 
         let (required_acks, skipped) = self.peers.required_acks(true);
-        let required_acks = self.add_new_peers(required_acks);
         let condition = self.write_revocation(key, seq, &required_acks);
         let durability = condition.filter(|_| durability == Durability::Journaled);
         let change = AwaitedChange::Destroy {

@@ -50,8 +50,11 @@ pub const LOSSY_NETWORK: NetworkProfile = NetworkProfile {
 };
 
 fn is_consensus_message(message: &PeerMessage) -> bool {
-    use PeerMessage::{Answer, Ask, Decided};
-    matches!(message, Ask { .. } | Answer { .. } | Decided { .. })
+    use PeerMessage::{Answer, Ask, ClaimReply, ClaimRequest, Decided};
+    matches!(
+        message,
+        Ask { .. } | Answer { .. } | Decided { .. } | ClaimRequest { .. } | ClaimReply { .. }
+    )
 }
 
 /// Concentrates the loss on the messages that would end a race, so that ballots start easily and
@@ -62,7 +65,8 @@ fn vote_loss(message: &PeerMessage, loss: u64) -> u64 {
         PeerMessage::Ask {
             ask: VoteRequest::Open(_) | VoteRequest::Accept(..),
             ..
-        } => loss,
+        }
+        | PeerMessage::ClaimRequest { .. } => loss,
         _ => loss / 4,
     }
 }
@@ -103,6 +107,12 @@ impl World {
                 || !matches!(message, PeerMessage::Journal(_) | PeerMessage::Archive(_)),
             "a node without a journal may be unable to decode a journal report"
         );
+        assert!(
+            self.negotiated_wire(from, index) >= WireVersion::V4
+                || !matches!(message, PeerMessage::ClaimRequest { .. }),
+            "an older node cannot decode a forwarded claim"
+        );
+
         let path_profile = self.degraded_paths.get(&(from, index));
         let vote_profile = self
             .vote_network

@@ -30,6 +30,10 @@ pub(super) fn describe(message: &PeerMessage) -> String {
         PeerMessage::Ask { rpc, key, ask, .. } => format!("ask {rpc:x} for {key:?}: {ask:?}"),
         PeerMessage::Answer { rpc, vote } => format!("vote {rpc:x}: {vote:?}"),
         PeerMessage::Decided { key, claim, .. } => format!("decided {key:?}: {claim:?}"),
+        PeerMessage::ClaimRequest { rpc, key, claim } => {
+            format!("forwards {rpc:x} for {key:?}: {claim:?}")
+        }
+        PeerMessage::ClaimReply { rpc, progress, .. } => format!("forwarded {rpc:x}: {progress:?}"),
         PeerMessage::Find { rpc, key } => format!("find {rpc:x}: {key:?}"),
         PeerMessage::Found { rpc, entry } => format!("found {rpc:x}: {entry:?}"),
         PeerMessage::ShardRequest { rpc, shard, .. } => format!("wants shard {shard} ({rpc:x})"),

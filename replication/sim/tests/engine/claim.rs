@@ -194,9 +194,8 @@ fn claim_outside_the_view_contacts_only_the_view() {
         world.run_for(MS);
         world.delivered - before
     });
-    // One query for the ticket and two vote requests, each with a response. Querying all nodes
-    // would add 14.
-    assert_eq!(messages.min(), Some(6));
+    // The forwarded claim and one vote request, each with a response. Querying all nodes would add 14.
+    assert_eq!(messages.min(), Some(4));
 }
 
 #[test]

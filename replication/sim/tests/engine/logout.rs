@@ -143,11 +143,11 @@ fn visits_reach_nodes_outside_the_view_in_batches() {
     let last = &tickets[7];
     world.run_for(5 * MS);
     for i in 0..5 {
-        let voter = last.view.contains(&world.node(i).member);
-        assert_eq!(has_visit(&world, i, last.id.as_str()), voter, "node {i}");
+        let holder = last.view[..2].contains(&world.node(i).member);
+        assert_eq!(has_visit(&world, i, last.id.as_str()), holder, "node {i}");
     }
     assert_eq!(sent(&world), before, "deltas are batched");
-    world.run_for(300 * MS);
+    world.run_for(400 * MS);
     assert!((0..5).all(|i| has_visit(&world, i, last.id.as_str())));
 }
 

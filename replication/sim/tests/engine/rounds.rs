@@ -361,7 +361,7 @@ fn rounds_ignore_deltas_in_flight_but_find_real_differences() {
         world.run_for(10 * MS);
     }
     let extra = buckets_listed(&world) - before;
-    assert!(extra < 20, "{extra} buckets in 90 rounds");
+    assert!(extra < 40, "{extra} buckets in 90 rounds");
 
     let mut ended = world.node(0).store.entry(&sessions[0]).unwrap();
     ended.key.0[5] ^= 1;

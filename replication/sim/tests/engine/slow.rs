@@ -40,7 +40,10 @@ fn claim_on_slow_links_takes_one_round_trip_without_fallback() {
 #[test]
 fn claim_survives_a_sudden_latency_increase() {
     for seed in 0..60 {
-        let mut world = World::with_config(3, seed, |config| config.ping_interval = 20_000 * MS);
+        let mut world = World::with_config(3, seed, |config| {
+            config.ping_interval = 20_000 * MS;
+            config.tick_interval = 20_000 * MS;
+        });
         let session = world.log_in(0);
         let ticket = world.issue(0, session);
         world.network.delay = (100 * MS, 120 * MS);

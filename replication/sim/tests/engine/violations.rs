@@ -137,14 +137,11 @@ fn delta_beyond_the_stream_head_is_a_violation() {
 fn view_without_the_receiver_is_a_violation() {
     let mut world = World::new(4, 1);
     let session = world.log_in(0);
-    let outsider = World::name(1);
-    let mut foreign: Vec<Arc<TicketBody>> = Vec::new();
-    while foreign.len() < 2 * MAX_VIOLATIONS {
-        let ticket = world.issue(0, session);
-        if ticket.view.iter().all(|member| member.node != outsider) {
-            foreign.push(ticket);
-        }
-    }
+    let foreign: Vec<Arc<TicketBody>> = (0..2 * MAX_VIOLATIONS)
+        .map(|_| world.issue(2, session))
+        .collect();
+    assert!(!foreign[0].view.contains(&world.node(1).member));
+
     world.crash(3);
     world.run_for(2 * SECOND);
     assert_repeat_offender_is_fenced(&mut world, ProtocolViolation::View, |_, number| {

@@ -2,29 +2,28 @@
 //!
 //! Ballot 0 belongs to the issuer and needs no first phase. If the issuer does not answer, a
 //! fallback ballot with a random nonce goes through both phases. Only the request whose claim is
-//! decided succeeds. `search` fetches the ticket first if this node lacks it.
+//! decided succeeds. If this node lacks the ticket, `forwarding` hands the claim to the issuer,
+//! or `search` fetches the ticket first.
 
+mod forwarding;
 mod search;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_proto::ids::{Ballot, ClaimId, Member, NodeName};
-use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
-use castor_proto::ticket::{BodySummary, TicketBody, TicketKey};
+use castor_proto::message::{ClaimProgress, PeerMessage, Vote, VoteRefusal, VoteRequest};
+use castor_proto::ticket::{BodySummary, TicketBody, TicketKey, TicketKind};
 use castor_proto::time::TicketTime;
 
-use crate::config::{DelayBounds, MS, Micros};
+use crate::config::{DelayBounds, Micros};
 use crate::timers::Timer;
 use crate::{ClaimOutcome, Engine, Reply, stats};
 use search::TicketSearch;
 
-/// The longest wait for one acceptor before the others are asked too.
-const MAX_HEDGE_DELAY: Micros = 250 * MS;
-
 /// One request's attempt to consume a ticket.
 pub(crate) struct ClaimOp {
-    command_id: u64,
+    requester: Requester,
     key: TicketKey,
     claim: ClaimId,
     deadline: Micros,
@@ -42,6 +41,12 @@ pub(crate) struct ClaimOp {
     abstaining: Vec<Member>,
     /// Members that consider the ticket expired. Any one of them may have a wrong clock.
     reported_expired: Vec<Member>,
+}
+
+/// Who waits for the outcome of a claim.
+enum Requester {
+    Command(u64),
+    Peer { member: Member, rpc: u64 },
 }
 
 enum ClaimStage {
@@ -208,8 +213,17 @@ impl Engine {
         claim: ClaimId,
     ) {
         let op_id = self.op_ids.next();
-        let op = Box::new(ClaimOp {
-            command_id,
+        let op = self.new_claim_op(Requester::Command(command_id), key, claim);
+
+        if self.claim_body(&key).is_some() {
+            return self.start_claim(op_id, op);
+        }
+        self.start_search(op_id, op, hints, unresolved_hint);
+    }
+
+    fn new_claim_op(&self, requester: Requester, key: TicketKey, claim: ClaimId) -> Box<ClaimOp> {
+        Box::new(ClaimOp {
+            requester,
             key,
             claim,
             deadline: self.now.mono + self.config.claim_deadline,
@@ -221,15 +235,7 @@ impl Engine {
             round: 0,
             abstaining: Vec::new(),
             reported_expired: Vec::new(),
-        });
-        if self
-            .single_use
-            .get(&key)
-            .is_some_and(|state| state.body.is_some())
-        {
-            return self.start_claim(op_id, op);
-        }
-        self.start_search(op_id, op, hints, unresolved_hint);
+        })
     }
 
     /// Suspends the operation until a response arrives or `timeout` elapses.
@@ -401,7 +407,12 @@ impl Engine {
         for member in others {
             self.send_vote_request(op_id, &op, member, request.clone());
         }
-        let timeout = self.claim_step_timeout(&op, others);
+
+        let timeout = if op.stage.has_reserve() {
+            self.hedge_delay(others)
+        } else {
+            self.claim_step_timeout(&op, others)
+        };
         self.await_claim(op_id, op, timeout);
     }
 
@@ -439,7 +450,7 @@ impl Engine {
                 let body = self.claim_body(&op.key);
                 let view = body.iter().flat_map(|body| &body.view);
                 for silent in view.filter(|m| !accepted.contains(m) && !reserve.contains(m)) {
-                    self.peers.mark_suspect(silent);
+                    self.peers.mark_late(silent);
                 }
                 self.hedge(op_id, op);
             }
@@ -513,46 +524,33 @@ impl Engine {
         if accepted.len() > body.view.len() / 2 {
             return self.finish_decided_claim(op, body, value, false);
         }
-        let request = VoteRequest::Accept(ballot, value);
-        if let Some(last) = self.choose_last_acceptor(body, &accepted) {
-            let is_unasked = |member: &&Member| *member != last && !accepted.contains(member);
-            let reserve = body.view.iter().filter(is_unasked).cloned().collect();
-            op.stage = ClaimStage::Accepting {
-                ballot,
-                value,
-                accepted,
-                reserve,
-            };
-            self.send_vote_request(op_id, &op, last, request);
-            let timeout = self.claim_step_timeout(&op, std::slice::from_ref(last));
-            return self.await_claim(op_id, op, timeout.min(MAX_HEDGE_DELAY));
-        }
+
+        let reserve = self.choose_reserve(body, &accepted);
+        let except = [accepted.as_slice(), &reserve].concat();
         op.stage = ClaimStage::Accepting {
             ballot,
             value,
-            accepted: accepted.clone(),
-            reserve: Vec::new(),
+            accepted,
+            reserve,
         };
-        self.request_votes(op_id, op, body, &request, &accepted);
+
+        let request = VoteRequest::Accept(ballot, value);
+        self.request_votes(op_id, op, body, &request, &except);
     }
 
-    /// Returns the fastest member if this node is outside the view and lacks one vote besides the
-    /// issuer's. In a large cluster that is the usual claim, and asking all members would waste a
-    /// quarter of its messages.
-    fn choose_last_acceptor<'a>(
-        &self,
-        body: &'a TicketBody,
-        accepted: &[Member],
-    ) -> Option<&'a Member> {
-        if body.view.len() != 3 || accepted.len() != 1 || body.view.contains(&self.config.me) {
-            return None;
+    /// Returns the members that a majority can do without, if the issuer has accepted (rule 48).
+    fn choose_reserve(&self, body: &TicketBody, accepted: &[Member]) -> Vec<Member> {
+        // This node's own vote usually completes the majority. A voter that is left out of a
+        // one-time code would not refuse it in another view (rule 42).
+        let me = &self.config.me;
+        let votes_next = body.view.contains(me) && !accepted.contains(me);
+        if accepted.is_empty() || votes_next || body.kind() == TicketKind::Tst {
+            return Vec::new();
         }
+
         let others = body.view.iter().filter(|member| !accepted.contains(member));
-        let responsive = others.filter_map(|member| {
-            let peer = self.peers.by_member(member)?;
-            peer.is_eligible().then_some((peer.srtt, member))
-        });
-        responsive.min().map(|(_, member)| member)
+        let needed = body.view.len() / 2 + 1 - accepted.len();
+        self.split_off_reserve(&mut others.cloned().collect(), needed)
     }
 
     /// Asks the members in reserve to accept the same value at the same ballot.
@@ -598,11 +596,30 @@ impl Engine {
                 self.piggyback.push(member, decision.clone());
             }
         }
+
+        if let Requester::Peer { member, rpc } = &op.requester {
+            let progress = if was_known {
+                self.open_forwarded_claim(&op.key, op.claim)
+            } else {
+                ClaimProgress::Chosen(value)
+            };
+            return self.send_claim_reply(member, *rpc, &op.key, progress);
+        }
+        self.answer_decided_claim(&op, body, value, was_known);
+    }
+
+    fn answer_decided_claim(
+        &mut self,
+        op: &ClaimOp,
+        body: &Arc<TicketBody>,
+        value: ClaimId,
+        was_known: bool,
+    ) {
         if value != op.claim {
-            return self.end_claim(&op, ClaimOutcome::Lost);
+            return self.end_claim(op, ClaimOutcome::Lost);
         }
         if self.store.is_any_destroyed(&body.ancestors) {
-            return self.end_claim(&op, ClaimOutcome::Destroyed);
+            return self.end_claim(op, ClaimOutcome::Destroyed);
         }
         let state = self.single_use.get(&op.key);
         let decided_at = state.and_then(|state| state.decided).map(|(_, at)| at);
@@ -614,10 +631,17 @@ impl Engine {
             (true, true) => ClaimOutcome::Replayed(Arc::clone(body)),
             (true, false) => ClaimOutcome::Lost,
         };
-        self.end_claim(&op, outcome);
+        self.end_claim(op, outcome);
     }
 
     fn end_claim(&mut self, op: &ClaimOp, outcome: ClaimOutcome) {
+        let command_id = match &op.requester {
+            Requester::Command(command_id) => *command_id,
+            Requester::Peer { member, rpc } => {
+                return self.send_claim_reply(member, *rpc, &op.key, ClaimProgress::Undecided);
+            }
+        };
+
         let counter = match &outcome {
             ClaimOutcome::Won(_) => &self.stats.claims_won,
             ClaimOutcome::Replayed(_) => &self.stats.claims_replayed,
@@ -628,6 +652,6 @@ impl Engine {
             ClaimOutcome::NoQuorum => &self.stats.claims_no_quorum,
         };
         stats::increment(counter);
-        self.reply(op.command_id, Reply::Claimed(outcome));
+        self.reply(command_id, Reply::Claimed(outcome));
     }
 }

@@ -170,6 +170,7 @@ fn operator_restores_without_a_damaged_journal() {
     start(&mut world, 0..3);
     let lost = RestoreObstacle::LostJournals(vec![World::name(C)]);
     wait_for_obstacle(&mut world, B, &lost);
+    wait_for_obstacle(&mut world, C, &lost);
     assert!(!is_live(&world, A, session));
 
     assert!(order(&mut world, C, Command::ApproveRestore));
