@@ -340,13 +340,11 @@ impl<'a> TestSite<'a> {
         members: &[usize],
         backups: &[usize],
     ) -> anyhow::Result<()> {
-        let mut primary = Vec::new();
+        let mut primary = BTreeMap::new();
         for index in members {
             let has_port = self.has_primary_port(*index)?;
-            primary.push(socket_address(
-                *index,
-                if has_port { PRIMARY_PORT } else { HTTP_PORT },
-            ));
+            let node_port = if has_port { PRIMARY_PORT } else { HTTP_PORT };
+            primary.insert(*index, socket_address(*index, node_port));
         }
         let all_nodes = members.iter().chain(backups);
         let backup: Vec<_> = all_nodes

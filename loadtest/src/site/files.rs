@@ -2,6 +2,7 @@
 //!
 //! Castor's own commands are used where they exist, and nginx gets the recommended configuration.
 
+use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
+use aws_lc_rs::digest::{SHA256, digest};
 use minijinja::{Environment, context};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -49,6 +51,14 @@ pub struct SiteFiles {
 /// Name of node `index`.
 pub fn node_name(index: usize) -> String {
     format!("node{}", index + 1)
+}
+
+/// The routing hint of the node `name`, by the manual's formula: the load test uses no crate of
+/// Castor.
+fn routing_hint(name: &str) -> u32 {
+    let hash = digest(&SHA256, name.as_bytes());
+    let bytes = hash.as_ref();
+    1000 + u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) % 9000
 }
 
 /// Folder of nginx on the host at `port`.
@@ -109,32 +119,32 @@ impl SiteFiles {
     }
 
     /// Writes `nginx.conf` for the host at `port`. The `backup` addresses are used only when the
-    /// `primary` ones fail.
+    /// `primary` ones, which are keyed by node index, fail.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn write_nginx_config(
         &self,
         port: usize,
-        primary: &[SocketAddrV4],
+        primary: &BTreeMap<usize, SocketAddrV4>,
         backup: &[SocketAddrV4],
     ) -> anyhow::Result<()> {
         let folder = proxy_folder(port);
         let relative = |name: &str| format!("{folder}/{name}");
         self.create_dir(&relative("logs"))?;
         self.create_dir(&relative("temp"))?;
-        let as_text = |addresses: &[SocketAddrV4]| {
-            addresses
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-        };
+
+        let issuers = primary.iter().map(|(index, address)| {
+            let name = node_name(*index);
+            context! { hint => routing_hint(&name), name => name, address => address.to_string() }
+        });
         let values = context! {
             pid => self.path(&relative("nginx.pid")),
             logs => self.path(&relative("logs")),
             temp => self.path(&relative("temp")),
-            primary => as_text(primary),
-            nodes => as_text(backup),
+            primary => primary.values().map(ToString::to_string).collect::<Vec<_>>(),
+            issuers => issuers.collect::<Vec<_>>(),
+            nodes => backup.iter().map(ToString::to_string).collect::<Vec<_>>(),
             listen => [format!("{}:{HTTP_PORT}", address(port))],
             host => HOST_NAME,
             prefix => "/cas",

@@ -356,6 +356,9 @@ pub struct MemberStatus {
     /// Whether this is the queried node.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub is_self: Option<bool>,
+    /// The four digits with which the numbers of its tickets begin. Only in the member list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routing_hint: Option<String>,
     /// `profiled` or `plain`. Absent for dead nodes and older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,

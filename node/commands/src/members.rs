@@ -132,10 +132,11 @@ fn list(node: &NodeArgs, json: bool) -> CommandResult {
     if json {
         return print_json(&response);
     }
-    let columns: [Column<MemberStatus>; 3] = [
+    let columns: [Column<MemberStatus>; 4] = [
         ("NODE", |member| cell(&member.node)),
         ("STATE", |member| cell(&member.state)),
         ("INCARNATION", |member| cell(&member.incarnation)),
+        ("ROUTING HINT", |member| cell(&member.routing_hint)),
     ];
     let mut members = parse_response::<MemberList>(&response)?.members;
     members.sort_by(|member, other| node_sort_key(&member.node).cmp(&node_sort_key(&other.node)));

@@ -16,7 +16,7 @@ use super::files::NodeFiles;
 use super::processes::signal_child;
 use super::state::{create_private_dir, write_private};
 use super::web_ca::CertificateFiles;
-use castor_commands::setup::templates::NginxTemplateParams;
+use castor_commands::setup::templates::{IssuerRoute, NginxTemplateParams};
 use castor_util::clock;
 
 /// The response header that shows the sample applications which node served a request.
@@ -72,12 +72,18 @@ pub(super) fn render_config(dir: &Path, config: &ProxyConfig<'_>) -> anyhow::Res
         .collect();
     let text = |path: &Path| path.display().to_string();
     let nodes_use_tls = config.nodes.iter().any(|node| node.tls);
+    let issuers = config.nodes.iter().map(|node| {
+        let primary = SocketAddr::from((Ipv4Addr::LOCALHOST, node.state.primary_port));
+        IssuerRoute::new(&node.state.name, primary)
+    });
+
     NginxTemplateParams {
         pid: text(&dir.join("nginx.pid")),
         logs: text(&dir.join("logs")),
         temp: text(&dir.join("temp")),
         nodes: upstreams(|node| node.state.http_port),
         primary: upstreams(|node| node.state.primary_port),
+        issuers: issuers.collect(),
         listen,
         host: config.host.to_owned(),
         prefix: config.prefix.to_owned(),

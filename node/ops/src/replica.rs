@@ -154,6 +154,7 @@ fn member_status(handle: &ReplicationHandle, peer: &PeerStatus) -> MemberStatus 
         zone: Some(peer.zone.as_ref().map(ToString::to_string)),
         state: member_state_label(peer.phase, peer.present).to_owned(),
         is_self: None,
+        routing_hint: None,
         build: None,
         // When a process was killed, its link still exists for some seconds.
         link: Some(peer.link && peer.present),

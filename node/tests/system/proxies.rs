@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use castor_proto::ticket::RoutingHint;
+
 use crate::support::client::{UserAgent, encode, login_url, validate_url};
 use crate::support::demo::{DemoCluster, signal};
 use crate::support::program::{ExternalProcess, free_ports};
@@ -51,6 +53,12 @@ pub(crate) fn start_haproxy_with(
     for (index, node) in demo.cluster.nodes.iter().enumerate() {
         let address = node.url.split('/').nth(2).expect("an address");
         text = text.replace(&format!("10.0.0.{}:8443", index + 1), address);
+
+        let condition = |name: &str| format!("-m str {} ", RoutingHint::of(name));
+        text = text.replace(
+            &condition(&format!("cas{}", index + 1)),
+            &condition(&node.name),
+        );
     }
     let folder = demo.folder().join("haproxy");
     fs::create_dir(&folder).expect("a writable folder");
@@ -92,6 +100,85 @@ fn assert_sso_works(demo: &DemoCluster, front: &str, user: &mut UserAgent) {
     );
 }
 
+/// Gets four tickets from one node. Round robin would spread them over all nodes.
+fn issue_at(demo: &DemoCluster, node: usize) -> Vec<String> {
+    let url = &demo.cluster.nodes[node].url;
+    let mut user = demo.client();
+    user.log_in(&demo.cluster, url, APP);
+
+    (0..4).map(|_| user.next_ticket(url, APP)).collect()
+}
+
+/// Validates the tickets at the same time, so that a stuck node delays the test only once.
+fn assert_valid(demo: &DemoCluster, front: &str, tickets: &[String]) {
+    std::thread::scope(|scope| {
+        for ticket in tickets {
+            scope.spawn(move || {
+                let response = demo.client().get(&validate_url(front, APP, ticket));
+                assert_eq!(
+                    response.validation_result().as_ref(),
+                    Ok(&demo.cluster.username)
+                );
+            });
+        }
+    });
+}
+
+/// Every validation endpoint leads to the issuer, whose hint is in the member list.
+fn assert_issuers_validate(demo: &DemoCluster, front: &str) {
+    let list = demo.admin(0, &["members", "list", "--json"]);
+    let list: serde_json::Value = serde_json::from_slice(&list.stdout).expect("JSON");
+    let members = list["members"].as_array().expect("members");
+
+    for (index, node) in demo.cluster.nodes.iter().enumerate() {
+        let member = members.iter().find(|member| member["node"] == node.name);
+        let hint = &member.expect("a member")["routing_hint"];
+        let count = || demo.metric_with_label(index, "castor_http_requests_total", "alidate");
+        let before = count();
+
+        let paths = [
+            "validate",
+            "serviceValidate",
+            "proxyValidate",
+            "p3/serviceValidate",
+        ];
+        for (path, ticket) in paths.iter().zip(issue_at(demo, index)) {
+            assert_eq!(hint.as_str(), ticket.get(3..7));
+
+            let url = format!("{front}/{path}?service={}&ticket={ticket}", encode(APP));
+            let body = demo.client().get(&url).body;
+            assert!(body.contains(&demo.cluster.username), "{path}: {body}");
+        }
+
+        let received = count() - before;
+        assert!(received >= 4.0, "{} received {received} of 4", node.name);
+    }
+}
+
+/// Routing survives a key rotation, and neither an unknown hint nor a drain causes an error.
+fn check_routing(demo: &DemoCluster, front: &str) {
+    let run = |command: &[&str]| {
+        let output = demo.admin(0, command);
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    assert_issuers_validate(demo, front);
+    run(&["keys", "rotate"]);
+    assert_issuers_validate(demo, front);
+
+    let body = demo
+        .client()
+        .get(&validate_url(front, APP, "ST-1-unknown"))
+        .body;
+    assert!(body.contains("INVALID_TICKET"), "{body}");
+
+    let tickets = issue_at(demo, 0);
+    run(&["drain"]);
+    assert_valid(demo, front, &tickets);
+    run(&["resume"]);
+    demo.wait_ready(0);
+}
+
 /// Kills each node in turn and then suspends one, while SSO and validations continue.
 fn check_failover(demo: &mut DemoCluster, front: &str) {
     let mut user = demo.client();
@@ -99,18 +186,22 @@ fn check_failover(demo: &mut DemoCluster, front: &str) {
     for node in 0..demo.cluster.nodes.len() {
         // Sends requests to every node, so that the proxy has open connections to all.
         (0..3).for_each(|_| assert_sso_works(demo, front, &mut user));
+        let orphans = issue_at(demo, node);
         demo.kill(node);
+        assert_valid(demo, front, &orphans);
         (0..6).for_each(|_| assert_sso_works(demo, front, &mut user));
         demo.restart(node);
         demo.wait_ready(node);
     }
     let tickets: Vec<String> = (0..6).map(|_| user.next_ticket(front, APP)).collect();
+    let orphans = issue_at(demo, 1);
     let stopped = demo.cluster.nodes[1].pid;
     signal("STOP", stopped);
     let shared = &*demo;
     let responses: Vec<BufferedResponse> = std::thread::scope(|scope| {
         let validate = |ticket| scope.spawn(move || validate_saml(shared, front, ticket));
         let pending: Vec<_> = tickets.iter().map(String::as_str).map(validate).collect();
+        assert_valid(shared, front, &orphans);
         let responses = pending
             .into_iter()
             .map(|pending| pending.join().expect("a response"));
@@ -214,6 +305,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 fn nginx_hides_node_failures_and_logs_no_credentials() {
     let mut demo = DemoCluster::start_with(&SETTINGS);
     let front = demo.cluster.front.clone();
+    check_routing(&demo, &front);
     check_failover(&mut demo, &front);
     let tickets = check_last_node_serves(&mut demo, &front);
     assert_logs_omit(&tickets, &files(&demo.folder().join("nginx/logs")));
@@ -223,6 +315,7 @@ fn nginx_hides_node_failures_and_logs_no_credentials() {
 fn haproxy_hides_node_failures_and_logs_no_credentials() {
     let mut demo = DemoCluster::start_with(&[&SETTINGS[..], &["--tls"]].concat());
     let (_haproxy, front) = start_haproxy(&demo);
+    check_routing(&demo, &front);
     check_failover(&mut demo, &front);
     let tickets = check_last_node_serves(&mut demo, &front);
     assert_logs_omit(&tickets, &[demo.folder().join("haproxy/output.log")]);

@@ -1,7 +1,10 @@
 //! The templates for the initial node and nginx configurations, shared by `castor demo` and `castor
 //! setup`.
 
+use std::net::SocketAddr;
+
 use anyhow::Context as _;
+use castor_proto::ticket::RoutingHint;
 use minijinja::value::Serde;
 use minijinja::{Environment, UndefinedBehavior};
 use serde::Serialize;
@@ -64,6 +67,8 @@ pub struct NginxTemplateParams {
     pub nodes: Vec<String>,
     /// `http.primary_listen` of each node.
     pub primary: Vec<String>,
+    /// The nodes to which nginx routes the validations of their own tickets.
+    pub issuers: Vec<IssuerRoute>,
     pub listen: Vec<String>,
     pub host: String,
     /// Castor's path prefix; empty for the root.
@@ -73,6 +78,25 @@ pub struct NginxTemplateParams {
     /// The CA of the nodes' HTTPS certificates; empty if they serve plain HTTP.
     pub ca: String,
     pub upstream_header: String,
+}
+
+/// Where nginx sends the validations of one node's tickets.
+#[derive(Debug, Serialize)]
+pub struct IssuerRoute {
+    name: String,
+    hint: String,
+    address: String,
+}
+
+impl IssuerRoute {
+    /// Creates the route to the node `name`, whose `http.primary_listen` is `primary`.
+    pub fn new(name: &str, primary: SocketAddr) -> Self {
+        Self {
+            name: name.to_owned(),
+            hint: RoutingHint::of(name).to_string(),
+            address: primary.to_string(),
+        }
+    }
 }
 
 impl NodeTemplateParams {

@@ -24,7 +24,9 @@ use super::secrets::{
     self, CA_VALIDITY_DAYS, CertificateFiles, NODE_VALIDITY_DAYS, PUBLIC_VALIDITY_DAYS,
     RenewalPolicy,
 };
-use super::templates::{self, NginxTemplateParams, NodeTemplateParams, REQUEST_ID_HEADER};
+use super::templates::{
+    self, IssuerRoute, NginxTemplateParams, NodeTemplateParams, REQUEST_ID_HEADER,
+};
 use super::{create_private_dir, random_password, voters};
 use castor_authn::password;
 use castor_config::{JOIN_CA, JOIN_KEYRING};
@@ -589,13 +591,18 @@ fn nginx_params(plan: &SetupPlan) -> NginxTemplateParams {
             .map(|node| SocketAddr::new(*node, port).to_string())
             .collect()
     };
+    let issuers = plan.nodes.iter().map(|(name, address)| {
+        IssuerRoute::new(name.as_str(), SocketAddr::new(*address, PRIMARY_PORT))
+    });
     let port = plan.port();
+
     NginxTemplateParams {
         pid: "/run/nginx.pid".to_owned(),
         logs: "/var/log/nginx".to_owned(),
         temp: String::new(),
         nodes: nodes_on_port(HTTP_PORT),
         primary: nodes_on_port(PRIMARY_PORT),
+        issuers: issuers.collect(),
         listen: vec![port.to_string(), format!("[::]:{port}")],
         host: plan.host().to_owned(),
         prefix: plan.public_url.path().to_owned(),

@@ -8,6 +8,7 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Form, Json};
 use castor_proto::ids::NodeName;
+use castor_proto::ticket::RoutingHint;
 use castor_replication::driver::ReplicationError;
 use castor_replication::engine::MemberRemoval;
 use http::StatusCode;
@@ -83,8 +84,13 @@ pub(super) async fn members(State(admin): State<Admin>) -> Json<MemberList> {
         ..MemberStatus::default()
     });
     let local = std::iter::once(status.local_member());
+    let members = local.chain(status.members).map(|member| MemberStatus {
+        routing_hint: Some(RoutingHint::of(&member.node).to_string()),
+        ..member
+    });
+
     Json(MemberList {
-        members: local.chain(status.members).chain(banned).collect(),
+        members: members.chain(banned).collect(),
     })
 }
 
@@ -144,7 +150,7 @@ pub(super) async fn finish_upgrade(
     match admin.replication.finish_upgrade().await {
         Err(error) => replication_error(error),
         Ok(outdated) if outdated.is_empty() => {
-            let resource = format!("wire {}", castor_proto::version::CURRENT);
+            let resource = format!("wire {}", castor_proto::version::MIN_UNRESTRICTED);
             admin.audit_action(&actor, AuditAction::UpgradeFinished, resource);
             let upgrade = "finished".to_owned();
             Json(UpgradeResponse { upgrade }).into_response()
@@ -158,7 +164,7 @@ pub(super) async fn finish_upgrade(
                      cluster.wire_max from its configuration, or, if it is gone for good, run castor members remove. A node \
                      that names itself is not ready, or has not met all of its cluster.seeds: ask another node, or remove the \
                      seeds that no longer exist",
-                    castor_proto::version::CURRENT,
+                    castor_proto::version::MIN_UNRESTRICTED,
                     names.join(", ")
                 ),
             )
