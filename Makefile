@@ -209,7 +209,7 @@ upgrade-dose:
 	@CARGO="$(CARGO)" UPGRADE_TIME=1m .ci/upgrade newest
 
 .PHONY: refill
-refill: ## nodes of a demo with 1,000,000 sessions are killed under load, and must be full and ready again in 5 s
+refill: ## nodes of a demo with 1,000,000 sessions are killed under load, and must be ready again in a share of the time that filling took
 	@.ci/install-tools demo
 	$(RELEASE)
 	@.ci/alone loadtest/scripts/refill
@@ -278,16 +278,22 @@ bench-growth: ## what the same load costs clusters of 1, 3, 5 and 9 nodes on thi
 	$(TARGET)/release/castor-loadtest bench growth --castor $(TARGET)/release/castor --folder $(TARGET)/growth --json $(TARGET)/growth.json --html $(TARGET)/growth.html
 
 .PHONY: bench-overload
-bench-overload: ## three nodes with a CPU quota at five times their capacity; needs root; 4 minutes
+bench-overload: ## three nodes with a CPU quota at twice and five times their capacity; needs root; 5 minutes
 	@.ci/install-tools demo
 	$(RELEASE)
 	.ci/alone $(TARGET)/release/castor-loadtest bench overload --castor $(TARGET)/release/castor --folder $(TARGET)/overload --json $(TARGET)/overload.json --html $(TARGET)/overload.html $(BENCH_OPTIONS)
 
 .PHONY: bench-scale-out
-bench-scale-out: ## capacity of 3, 6 and 9 nodes with the same CPU quota each; needs root; 9 minutes
+bench-scale-out: ## capacity of 3, 6 and 9 nodes with the same CPU quota each, with and without routing; needs root; 11 minutes
 	@.ci/install-tools demo
 	$(RELEASE)
 	.ci/alone $(TARGET)/release/castor-loadtest bench scale-out --castor $(TARGET)/release/castor --folder $(TARGET)/scale-out --json $(TARGET)/scale-out.json --html $(TARGET)/scale-out.html $(BENCH_OPTIONS)
+
+.PHONY: bench-idle
+bench-idle: ## time that thirty nodes take to start, and their idle CPU use; 3 minutes
+	@.ci/install-tools journal
+	$(RELEASE)
+	@.ci/alone loadtest/scripts/bench-idle $(TARGET)/release/castor $(BENCH_OPTIONS)
 
 .PHONY: book
 book: ## the manual as a searchable book, in target/book

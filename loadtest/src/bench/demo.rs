@@ -9,11 +9,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use super::baseline::send_signal;
-use crate::clock;
+use super::ceiling::read_nginx_pid;
+use super::usage::ProcessGroup;
+use crate::clock::{self, POLL_INTERVAL};
 use crate::cluster::ClusterInfo;
 use crate::harness::Harness;
 use crate::stop::StopSignal;
@@ -86,6 +88,44 @@ impl DemoCluster {
 
     pub fn nginx_config(&self) -> PathBuf {
         self.folder.join("demo/nginx/nginx.conf")
+    }
+
+    /// Replaces the configuration of nginx, and returns its processes once the old workers are gone.
+    pub(super) async fn reload_nginx(&self, config: &str) -> anyhow::Result<ProcessGroup> {
+        let master = read_nginx_pid(&self.nginx_config())?;
+        let old = ProcessGroup::with_children("nginx", master).pids;
+
+        std::fs::write(self.nginx_config(), config)?;
+        let pid = Pid::from_raw(master.try_into()?).context("nginx is not running")?;
+        kill_process(pid, Signal::HUP)?;
+
+        let deadline = clock::monotonic() + STOP_TIMEOUT;
+        while clock::monotonic() < deadline {
+            clock::sleep(POLL_INTERVAL).await;
+            let new = ProcessGroup::with_children("nginx", master);
+            if new
+                .pids
+                .iter()
+                .all(|pid| *pid == master || !old.contains(pid))
+            {
+                return Ok(new);
+            }
+        }
+        bail!("nginx did not load its new configuration")
+    }
+
+    /// Runs `castor keys rotate` at the first node.
+    pub(super) async fn rotate_key(&self, program: &Path) -> anyhow::Result<()> {
+        let mut command = Command::new(program);
+        command.args(["keys", "rotate", "--config"]);
+        command.arg(self.folder.join("demo/node1/castor.toml"));
+
+        let output = command.output().await?;
+        anyhow::ensure!(
+            output.status.success(),
+            "the key rotation failed: {output:?}"
+        );
+        Ok(())
     }
 
     /// Stops the cluster and removes its directory.

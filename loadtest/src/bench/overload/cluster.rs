@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -40,7 +41,13 @@ const SATURATED_LATENCY_SECS: f64 = 0.3;
 pub(super) struct QuotaOptions {
     /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
-    castor: PathBuf,
+    pub(super) castor: PathBuf,
+    /// Binary of an earlier release, which is measured in the same run
+    #[arg(long, value_name = "PROGRAM")]
+    pub(super) before: Option<PathBuf>,
+    /// Use N clients for each node instead of searching for the peak of pairs
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..).map(usize::from))]
+    pub(super) clients: Option<usize>,
     /// CPU quota of each node
     #[arg(long, value_name = "CPUS", default_value = "0.1", value_parser = decimal(0.01..=64.0))]
     pub(super) cpu: f64,
@@ -77,9 +84,10 @@ pub(super) struct Peak {
 }
 
 impl<'a> LimitedCluster<'a> {
-    /// Starts the cluster and logs users in. Only then does the quota apply.
+    /// Starts the cluster, rotates its key and logs users in. Only then does the quota apply.
     pub(super) async fn start(
         options: &'a QuotaOptions,
+        program: &Path,
         nodes: usize,
         stop: &StopSignal,
     ) -> anyhow::Result<Self> {
@@ -99,10 +107,14 @@ impl<'a> LimitedCluster<'a> {
             .map(|name| format!("--set={name}={threads}"));
         let settings = settings.each_ref().map(OsStr::new);
         let folder = ScratchDir::create(&std::path::absolute(&options.folder)?, "quota")?;
-        let castor = std::path::absolute(&options.castor)?;
-        print_status(&format!("starting {nodes} nodes"));
+        let castor = std::path::absolute(program)?;
+        print_status(&format!("starting {nodes} nodes of {}", program.display()));
         let demo = DemoCluster::start(&castor, folder.path().join("run"), nodes, &settings).await?;
         let harness = demo.harness(stop)?;
+
+        // Routing by issuer must not depend on the key with which the cluster began.
+        demo.rotate_key(&castor).await?;
+
         // Outside the groups, other programs could starve the low-priority password threads.
         let pids = harness.cluster.nodes.iter().map(|node| node.pid);
         for (group, pid) in groups.iter().zip(pids.clone()) {
@@ -143,6 +155,29 @@ impl<'a> LimitedCluster<'a> {
             .try_for_each(|group| group.set_quota(cpus))
     }
 
+    /// Makes nginx send every request to a random node. Returns whether it had routed by issuer.
+    pub(super) async fn disable_routing(&mut self) -> anyhow::Result<bool> {
+        let config = std::fs::read_to_string(self.demo.nginx_config())?;
+        let (routes, mut lines): (Vec<_>, Vec<_>) = config
+            .lines()
+            .map(str::trim)
+            .partition(|line| line.starts_with("\"~") && line.contains("castor_issuer_"));
+
+        // Round robin would favor the nodes that follow the issuer. nginx accepts `random` only
+        // after the backup servers, and keeps connections only if it comes before `keepalive`.
+        let (keepalive, _) = lines
+            .iter()
+            .enumerate()
+            .skip_while(|(_, line)| !line.starts_with("upstream castor {"))
+            .find(|(_, line)| line.starts_with("keepalive "))
+            .context("nginx.conf has no upstream castor with keepalive")?;
+        lines.insert(keepalive, "random;");
+
+        self.generator.pool.close_idle();
+        self.processes[1] = self.demo.reload_nginx(&lines.join("\n")).await?;
+        Ok(!routes.is_empty())
+    }
+
     /// Triples the clients of a closed loop until the nodes are saturated, and returns the best
     /// step. Meanwhile `background` further pairs arrive each second.
     pub(super) async fn find_peak(
@@ -150,6 +185,19 @@ impl<'a> LimitedCluster<'a> {
         operation: Operation,
         background: f64,
     ) -> anyhow::Result<Peak> {
+        if let (Some(per_node), Operation::Pair) = (self.options.clients, operation) {
+            let clients = per_node * self.groups.len();
+            let peak = self
+                .measure_closed_loop(operation, clients, background)
+                .await?;
+            let is_stopped = self.harness().stop.is_set();
+            anyhow::ensure!(
+                peak.rate > 0.0 || is_stopped,
+                "no pairs succeeded: raise --cpu"
+            );
+            return Ok(peak);
+        }
+
         let per_node = match operation {
             Operation::Pair => 8,
             Operation::Login => 4,

@@ -12,7 +12,10 @@ use crate::run::build::as_f64;
 use crate::run::{PlotMark, RunRecord, RunVerdict};
 use crate::verify::{FailureKind, ResponseTally};
 
-const MIN_GOODPUT_SHARE: f64 = 0.9;
+const MIN_LOGIN_GOODPUT_SHARE: f64 = 0.9;
+/// What a refusal costs, as a share of a pair. The target for pairs falls by this much for each
+/// multiple of the peak.
+const REFUSAL_COST: f64 = 0.1;
 const MAX_P99_MS: f64 = 1_000.0;
 const MAX_FAILED_PERCENT: f64 = 1.0;
 const MAX_RECOVERY_SECS: f64 = 2.0;
@@ -22,7 +25,11 @@ const ONSET: Duration = Duration::from_secs(3);
 
 /// An overload and the time after it.
 pub(super) struct OverloadPhases {
+    /// The prefix of the figures.
+    pub(super) name: String,
     pub(super) operation: Operation,
+    /// The offered load, as a multiple of the peak.
+    pub(super) factor: f64,
     /// Operations per second.
     pub(super) peak: f64,
     pub(super) overload: Phase,
@@ -36,16 +43,11 @@ impl OverloadPhases {
             return;
         }
         let (log, access_log) = (cluster.generator.log(), cluster.read_access_log());
-        let (samples, name) = (&log.samples, self.operation.name());
+        let (samples, name) = (&log.samples, &self.name);
         let mut window = self.overload.select(samples, self.operation);
-        check_baseline_share(
-            run,
-            &format!("{name}_goodput"),
-            window.goodput(),
-            self.peak,
-            MIN_GOODPUT_SHARE,
-        );
-        record_latencies(run, &window);
+
+        self.record_goodput(run, &window);
+
         let mut check = |figure: &str, value: f64, unit: &str, max: f64| {
             let figure = format!("{name}_{figure}");
             run.add_figure(&figure, round(value, 3), unit);
@@ -97,6 +99,20 @@ impl OverloadPhases {
         }
         self.overload.note_other_limits(run, samples, &access_log);
     }
+
+    fn record_goodput(&self, run: &mut RunRecord, window: &SampleWindow<'_>) {
+        let min_share = match self.operation {
+            Operation::Pair => round(1.0 - REFUSAL_COST * self.factor, 2),
+            Operation::Login => MIN_LOGIN_GOODPUT_SHARE,
+        };
+        let figure = format!("{}_goodput", self.name);
+        check_baseline_share(run, &figure, window.goodput(), self.peak, min_share);
+
+        // The names of the latencies have no factor, so only the highest overload has them.
+        if self.name == self.operation.name() {
+            record_latencies(run, window);
+        }
+    }
 }
 
 pub(super) fn record_peak(
@@ -116,6 +132,24 @@ pub(super) fn record_peak(
             &cluster.generator.log().samples,
             &cluster.read_access_log(),
         );
+    }
+}
+
+/// Adds the results of an earlier release. Its failures are only noted.
+pub(super) fn record_before(run: &mut RunRecord, before: RunRecord) {
+    run.duration_secs += before.duration_secs;
+    run.ended = before.ended;
+
+    if !before.verdict.passed() {
+        run.add_note("before: the run failed");
+    }
+    for note in before.verdict.failures.iter().chain(&before.notes) {
+        run.add_note(format!("before: {note}"));
+    }
+
+    for mut figure in before.figures {
+        figure.name.insert_str(0, "before_");
+        run.figures.push(figure);
     }
 }
 

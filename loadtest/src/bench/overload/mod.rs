@@ -12,6 +12,7 @@ mod pool;
 pub mod samples;
 pub mod scale_out;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,9 +52,9 @@ pub struct OverloadOptions {
         default_value = "below,tickets,logins"
     )]
     parts: Vec<OverloadPart>,
-    /// The overload, as a multiple of the peak
-    #[arg(long, value_name = "N", default_value = "5", value_parser = decimal(1.0..=100.0))]
-    factor: f64,
+    /// The overloads, as multiples of the peak. Logins get only the highest
+    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "2,5", value_parser = decimal(1.0..=100.0))]
+    factor: Vec<f64>,
     /// The load below capacity and after an overload, as a share of the peak
     #[arg(long, value_name = "SHARE", default_value = "0.7", value_parser = decimal(0.01..=1.0))]
     load: f64,
@@ -63,6 +64,12 @@ pub struct OverloadOptions {
     /// Duration of the load after each overload
     #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = seconds(3..=600))]
     recovery: Duration,
+}
+
+impl OverloadOptions {
+    fn max_factor(&self) -> f64 {
+        self.factor.iter().copied().fold(1.0, f64::max)
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -84,12 +91,31 @@ pub async fn run(
     stop: &StopSignal,
     environment: RunEnvironment,
 ) -> anyhow::Result<RunRecord> {
+    let mut run = run_release(options, &options.quota.castor, stop, environment.clone()).await?;
+
+    if let Some(program) = options.quota.before.as_ref().filter(|_| !stop.is_set()) {
+        match run_release(options, program, stop, environment).await {
+            Ok(before) => figures::record_before(&mut run, before),
+            Err(error) => {
+                run.record_abort(&error);
+            }
+        }
+    }
+    Ok(run)
+}
+
+async fn run_release(
+    options: &OverloadOptions,
+    program: &Path,
+    stop: &StopSignal,
+    environment: RunEnvironment,
+) -> anyhow::Result<RunRecord> {
     let title = format!(
         "Overload of {NODES} nodes with {} CPUs each",
         options.quota.cpu
     );
     let mut run = RunRecord::new(RunKind::Bench, title, environment);
-    let mut cluster = LimitedCluster::start(&options.quota, NODES, stop).await?;
+    let mut cluster = LimitedCluster::start(&options.quota, program, NODES, stop).await?;
     let (started, watcher) = (clock::monotonic(), HealthWatcher::start(cluster.harness()));
     let result = run_parts(&mut cluster, options, &mut run).await;
     record_end(&mut run, started, stop);
@@ -113,27 +139,42 @@ async fn run_parts(
         if cluster.harness().stop.is_set() {
             break;
         }
-        cluster.set_quota(Some(options.quota.cpu))?;
         match part {
-            OverloadPart::Below => run_below_capacity(cluster, options, pairs.rate, run).await?,
+            OverloadPart::Below => {
+                run_below_capacity(cluster, options, pairs.rate, run).await?;
+                catch_up(cluster, options).await?;
+            }
             OverloadPart::Tickets => {
-                let phases = run_overload(cluster, options, Operation::Pair, &pairs, 0.0).await?;
-                phases.record(run, cluster);
+                for &factor in &options.factor {
+                    let phases =
+                        run_overload(cluster, options, Operation::Pair, factor, &pairs, 0.0)
+                            .await?;
+                    phases.record(run, cluster);
+                    catch_up(cluster, options).await?;
+                }
             }
             OverloadPart::Logins => {
                 let light = LIGHT_LOAD * pairs.rate;
                 let logins = cluster.find_peak(Operation::Login, light).await?;
                 figures::record_peak(run, cluster, Operation::Login, &logins);
+
+                let factor = options.max_factor();
                 let phases =
-                    run_overload(cluster, options, Operation::Login, &logins, light).await?;
+                    run_overload(cluster, options, Operation::Login, factor, &logins, light)
+                        .await?;
                 phases.record(run, cluster);
+                catch_up(cluster, options).await?;
             }
         }
-        // The next part must not inherit a backlog.
-        cluster.set_quota(None)?;
-        cluster.generator.verify_sessions(CATCH_UP_TIME).await?;
     }
     Ok(())
+}
+
+/// Verifies the sessions without the quota, so that the next load inherits no backlog.
+async fn catch_up(cluster: &LimitedCluster<'_>, options: &OverloadOptions) -> anyhow::Result<()> {
+    cluster.set_quota(None)?;
+    cluster.generator.verify_sessions(CATCH_UP_TIME).await?;
+    cluster.set_quota(Some(options.quota.cpu))
 }
 
 async fn run_below_capacity(
@@ -178,6 +219,7 @@ async fn run_overload(
     cluster: &mut LimitedCluster<'_>,
     options: &OverloadOptions,
     operation: Operation,
+    factor: f64,
     peak: &Peak,
     background: f64,
 ) -> anyhow::Result<OverloadPhases> {
@@ -188,17 +230,27 @@ async fn run_overload(
             generator.offer(Operation::Pair, background, time)
         )
     };
-    preconnect(cluster, options.factor * peak.rate + background).await?;
+
+    preconnect(cluster, factor * peak.rate + background).await?;
     offer(options.load, WARMUP).await;
-    let mut measure = async |name: &str, share, time| {
-        let name = format!("{}, {name}", operation.name());
+
+    let name = if factor < options.max_factor() {
+        format!("{}_{factor}x", operation.name())
+    } else {
+        operation.name().to_owned()
+    };
+    let mut measure = async |phase: &str, share, time| {
+        let name = format!("{name}, {phase}");
         cluster.measure(&name, time, offer(share, time)).await
     };
-    let overload = measure("overload", options.factor, options.time).await;
+    let overload = measure("overload", factor, options.time).await;
     let recovery = measure("recovery", options.load, options.recovery).await;
     generator.drain().await;
+
     Ok(OverloadPhases {
+        name,
         operation,
+        factor,
         peak: peak.rate,
         overload,
         recovery,

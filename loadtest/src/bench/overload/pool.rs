@@ -51,6 +51,10 @@ impl ConnectionPool {
         Ok(())
     }
 
+    pub(super) fn close_idle(&self) {
+        lock(&self.idle).clear();
+    }
+
     pub(super) fn is_exhausted(&self) -> bool {
         self.permits.available_permits() == 0
     }

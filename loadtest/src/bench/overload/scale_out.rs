@@ -10,16 +10,13 @@ use super::figures::record_verdict;
 use super::samples::{Operation, Outcome};
 use crate::bench::growth::{compute_median, count_as_f64, fetch_bytes_sent};
 use crate::bench::saturate::round;
-use crate::bench::{check_baseline_share, record_end};
+use crate::bench::{Threshold, check_baseline_share, check_threshold, record_end, record_ratio};
 use crate::clock;
 use crate::environment::RunEnvironment;
 use crate::run::{ReportTable, RunKind, RunRecord};
 use crate::site::MAX_NODES;
 use crate::stop::StopSignal;
 use crate::verify::ResponseTally;
-
-/// The target, as a share of linear growth.
-const MIN_EFFICIENCY: f64 = 0.9;
 
 /// The options of `bench scale-out`.
 #[derive(Debug, Args)]
@@ -34,15 +31,43 @@ pub struct ScaleOutOptions {
     rounds: u32,
 }
 
+/// A release and a configuration of nginx.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Variant {
+    is_before: bool,
+    /// Whether nginx picks random nodes. Otherwise it runs as the release has configured it.
+    is_unrouted: bool,
+}
+
+impl Variant {
+    fn figure_name(self, figure: &str, nodes: usize) -> String {
+        let release = if self.is_before { "before_" } else { "" };
+        let routing = if self.is_unrouted { "unrouted_" } else { "" };
+        format!("{release}{routing}{figure}_{nodes}")
+    }
+
+    /// The target for `factor` times the nodes: 2.6 for three times, or 2.1 without routing.
+    fn min_growth(self, factor: f64) -> f64 {
+        let slope = if self.is_unrouted { 0.55 } else { 0.8 };
+        round((1.0 + slope * (factor - 1.0)).min(factor), 2)
+    }
+
+    /// The target for the first size, as a multiple of the earlier release.
+    fn min_gain(self) -> f64 {
+        if self.is_unrouted { 1.0 } else { 1.15 }
+    }
+}
+
 /// The measurements for one cluster size in one round.
 struct SizeCapacity {
     nodes: usize,
+    variant: Variant,
     peak: Peak,
     /// CPU time of all nodes for a pair, including their idle use.
     pair_us: f64,
     pair_bytes: f64,
     /// Of one CPU, for each node.
-    idle_percent: f64,
+    idle_percent: Option<f64>,
 }
 
 /// Runs the benchmark.
@@ -58,27 +83,39 @@ pub async fn run(
     let mut run = RunRecord::new(RunKind::Growth, title, environment);
     let (started, mut sizes, mut tally) =
         (clock::monotonic(), Vec::new(), ResponseTally::default());
+
+    let quota = &options.quota;
+    let mut releases = vec![(&quota.castor, false)];
+    releases.extend(quota.before.iter().map(|program| (program, true)));
+
     let rounds = async {
         for nodes in (0..options.rounds).flat_map(|_| &options.nodes) {
-            let mut cluster = LimitedCluster::start(&options.quota, *nodes, stop).await?;
-            let size = measure_size(&mut cluster, &options.quota, &mut run).await;
-            tally.merge(cluster.generator.log().tally.clone());
-            cluster.stop().await;
-            if stop.is_set() {
-                break;
+            for &(program, is_before) in &releases {
+                let mut cluster = LimitedCluster::start(quota, program, *nodes, stop).await?;
+                let size = measure_size(&mut cluster, quota, is_before, &mut run).await;
+                tally.merge(cluster.generator.log().tally.clone());
+                cluster.stop().await;
+
+                if stop.is_set() {
+                    return Ok(());
+                }
+                sizes.extend(size?);
             }
-            sizes.push(size?);
         }
         anyhow::Ok(())
     };
     let result = rounds.await;
+
     if sizes.is_empty() {
         result?;
         anyhow::bail!("interrupted before anything was measured");
     }
     record_end(&mut run, started, stop);
     record_verdict(&mut run, &tally);
-    record_figures(&mut run, &options.nodes, &sizes);
+    let per_round = 2 * releases.len() * options.nodes.len();
+    for size in sizes.iter().take(per_round) {
+        record_figures(&mut run, size, &sizes);
+    }
     run.tables.push(build_table(&sizes));
     if let Err(error) = result {
         run.record_abort(&error);
@@ -86,68 +123,133 @@ pub async fn run(
     Ok(run)
 }
 
+/// Measures one cluster with routing and then without.
 async fn measure_size(
     cluster: &mut LimitedCluster<'_>,
     options: &QuotaOptions,
+    is_before: bool,
     run: &mut RunRecord,
-) -> anyhow::Result<SizeCapacity> {
+) -> anyhow::Result<[SizeCapacity; 2]> {
     let harness = cluster.harness().clone();
     let nodes = harness.cluster.nodes.len();
     let rest = |time| tokio::time::timeout(time, harness.stop.wait());
     // The sessions are still being written to the journals.
     let _ = rest(2 * WARMUP).await;
-    let idle = cluster
-        .measure("idle", options.peak_time, rest(options.peak_time))
-        .await;
-    let clients = cluster.find_peak(Operation::Pair, 0.0).await?.clients;
-    // The best of several steps is partly luck, so that step is measured again.
+
+    let (clients, idle_cpus) = if let Some(per_node) = options.clients {
+        (per_node * nodes, None)
+    } else {
+        let idle = cluster
+            .measure("idle", options.peak_time, rest(options.peak_time))
+            .await;
+        // The best of several steps is partly luck, so that step is measured again.
+        let peak = cluster.find_peak(Operation::Pair, 0.0).await?;
+        (peak.clients, Some(idle.node_cpus))
+    };
+
+    let variant = |is_unrouted| Variant {
+        is_before,
+        is_unrouted,
+    };
+    let mut routed = measure_variant(cluster, variant(false), clients, run).await?;
+    routed.idle_percent = idle_cpus.map(|cpus| round(100.0 * cpus / count_as_f64(nodes), 2));
+
+    if !cluster.disable_routing().await? && !is_before {
+        run.add_note(format!(
+            "{nodes} nodes: nginx.conf does not route by issuer"
+        ));
+    }
+    let unrouted = measure_variant(cluster, variant(true), clients, run).await?;
+
+    Ok([routed, unrouted])
+}
+
+async fn measure_variant(
+    cluster: &mut LimitedCluster<'_>,
+    variant: Variant,
+    clients: usize,
+    run: &mut RunRecord,
+) -> anyhow::Result<SizeCapacity> {
+    let harness = cluster.harness().clone();
+    let nodes = harness.cluster.nodes.len();
+
     cluster.generator.log().samples.clear();
     let bytes_before = fetch_bytes_sent(&harness).await;
     let mut peak = cluster
         .measure_closed_loop(Operation::Pair, clients, 0.0)
         .await?;
     let bytes = fetch_bytes_sent(&harness).await - bytes_before;
+
     let samples = &cluster.generator.log().samples;
     let pairs = samples
         .iter()
         .filter(|sample| sample.outcome == Outcome::Success);
-    peak.phase.name = format!("{nodes} nodes");
+    peak.phase.name = variant.figure_name("capacity", nodes);
     peak.phase
         .note_other_limits(run, samples, &cluster.read_access_log());
+
     Ok(SizeCapacity {
         nodes,
+        variant,
         pair_us: 1e6 * peak.phase.node_cpus / peak.rate,
         pair_bytes: bytes / count_as_f64(pairs.count()),
-        idle_percent: 100.0 * idle.node_cpus / count_as_f64(nodes),
+        idle_percent: None,
         peak,
     })
 }
 
-fn record_figures(run: &mut RunRecord, node_counts: &[usize], sizes: &[SizeCapacity]) {
-    let mut baseline = None;
-    // An interrupted first round lacks the later sizes.
-    for &nodes in node_counts.iter().take(sizes.len()) {
-        let median = |value: fn(&SizeCapacity) -> f64| {
-            compute_median(sizes.iter().filter(|size| size.nodes == nodes).map(value))
+/// Records the medians of all rounds for the size and variant of `size`.
+fn record_figures(run: &mut RunRecord, size: &SizeCapacity, sizes: &[SizeCapacity]) {
+    let (nodes, variant) = (size.nodes, size.variant);
+    let base_nodes = sizes.first().map_or(nodes, |first| first.nodes);
+    let select = |nodes, variant| {
+        sizes
+            .iter()
+            .filter(move |size| size.nodes == nodes && size.variant == variant)
+    };
+    let capacity =
+        |nodes, variant| compute_median(select(nodes, variant).map(|size| size.peak.rate));
+
+    let name = variant.figure_name("capacity", nodes);
+    let (rate, base_rate) = (capacity(nodes, variant), capacity(base_nodes, variant));
+    if variant.is_before {
+        record_ratio(run, &name, "1/s", rate, rate / base_rate);
+
+        let current = Variant {
+            is_before: false,
+            ..variant
         };
-        let rate = median(|size| size.peak.rate);
-        let (base_nodes, base_rate) = *baseline.get_or_insert((nodes, rate));
-        let target = round(
-            MIN_EFFICIENCY * count_as_f64(nodes) / count_as_f64(base_nodes),
-            2,
-        );
-        check_baseline_share(run, &format!("capacity_{nodes}"), rate, base_rate, target);
-        for (name, value, unit) in [
-            ("pair_cost", median(|size| size.pair_us).round(), "µs"),
-            (
-                "pair_bytes",
-                median(|size| size.pair_bytes).round(),
-                "bytes",
-            ),
-            ("idle_processor", median(|size| size.idle_percent), "%"),
-        ] {
-            run.add_figure(&format!("{name}_{nodes}"), round(value, 2), unit);
+        let name = current.figure_name("gain", nodes);
+        let gain = capacity(nodes, current) / rate;
+        run.add_figure(&name, round(gain, 3), "");
+        if nodes == base_nodes {
+            check_threshold(run, &name, gain, Threshold::AtLeast(current.min_gain()));
         }
+    } else {
+        let target = variant.min_growth(count_as_f64(nodes) / count_as_f64(base_nodes));
+        check_baseline_share(run, &name, rate, base_rate, target);
+    }
+
+    let median =
+        |value: fn(&SizeCapacity) -> f64| compute_median(select(nodes, variant).map(value));
+    for (name, value, unit) in [
+        ("pair_cost", median(|size| size.pair_us).round(), "µs"),
+        (
+            "pair_bytes",
+            median(|size| size.pair_bytes).round(),
+            "bytes",
+        ),
+    ] {
+        run.add_figure(&variant.figure_name(name, nodes), value, unit);
+    }
+
+    if size.idle_percent.is_some() {
+        let idle = compute_median(select(nodes, variant).filter_map(|size| size.idle_percent));
+        run.add_figure(
+            &variant.figure_name("idle_processor", nodes),
+            round(idle, 2),
+            "%",
+        );
     }
 }
 
@@ -162,7 +264,8 @@ fn build_table(sizes: &[SizeCapacity]) -> ReportTable {
             ("bytes a pair", size.pair_bytes.round().into()),
             ("nodes, of quota", round(phase.quota_share, 2).into()),
             ("machine busy", round(phase.machine_share, 2).into()),
-            ("idle, % a node", round(size.idle_percent, 2).into()),
+            ("idle, % a node", size.idle_percent.into()),
+            ("figure", phase.name.as_str().into()),
         ]
     })
 }
