@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::model::{Incident, Model, Promise, Store, Subject, Time, Verdict};
-use crate::cluster::{BootDisk, ClusterEvent, ClusterHandle, Fault, NODES};
+use crate::cluster::{BootDisk, ClusterEvent, ClusterHandle, Fault, NODES, NodeHealth};
 use crate::machine::clock;
 use crate::machine::disk_errors::DiskError;
 use crate::report::RunReport;
@@ -195,7 +195,7 @@ impl World {
                     BootDisk::Failing(error) => {
                         self.record(Incident::DiskError(node));
                         if error != DiskError::Unreadable("documents") {
-                            self.record(Incident::JournalError(node));
+                            self.record_journal_error(node);
                         }
                     }
                 }
@@ -223,6 +223,15 @@ impl World {
         let mut all = self.is_down.get();
         all[node] = is_down;
         self.is_down.set(all);
+    }
+
+    fn record_journal_error(&self, node: usize) {
+        self.record(Incident::JournalError(node));
+
+        let health = self.cluster.health();
+        if (0..NODES).any(|peer| peer != node && health[peer] >= NodeHealth::Ready) {
+            self.record(Incident::UnrecordedBootstrap(node));
+        }
     }
 
     fn record(&self, incident: Incident) {

@@ -39,12 +39,6 @@ impl Links {
         periods.any(|(start, _)| (from..to).contains(start))
     }
 
-    /// Returns whether a node has stopped serving between `from` and `to`.
-    pub fn has_stopped_serving(&self, node: usize, from: Time, to: Time) -> bool {
-        let mut periods = self.periods[node][node].iter();
-        periods.any(|(_, end)| from < *end && *end < to)
-    }
-
     /// Returns whether two nodes were in sync at `from`, and stayed linked until `to`.
     pub fn stayed_in_sync(&self, a: usize, b: usize, from: Time, to: Time) -> bool {
         let mut periods = self.periods[a][b].iter();

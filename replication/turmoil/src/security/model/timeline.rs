@@ -42,6 +42,8 @@ pub enum Incident {
     DiskError(usize),
     /// The same, and the error concerns the journal.
     JournalError(usize),
+    /// The node has started with such an error while a peer was ready to be its donor.
+    UnrecordedBootstrap(usize),
     /// A host's clock is set, and is then wrong by this much.
     WrongClock(Duration),
     /// The links between the nodes change, or a node resumes.
@@ -267,14 +269,11 @@ impl Episode {
         let boots = self.times_of(Incident::Up(node));
         let has_served = |booted_at: &Time| {
             let next_boot = boots.iter().copied().find(|time| time > booted_at);
-            let until = next_boot.unwrap_or(Time::MAX);
-
-            links.has_begun_to_serve(node, *booted_at, until)
-                || (0..NODES).any(|donor| links.has_stopped_serving(donor, *booted_at, until))
+            links.has_begun_to_serve(node, *booted_at, next_boot.unwrap_or(Time::MAX))
         };
-        self.times_of(Incident::JournalError(node))
-            .iter()
-            .any(has_served)
+
+        let errors = self.times_of(Incident::JournalError(node));
+        errors.iter().any(has_served) || self.has(|it| it == Incident::UnrecordedBootstrap(node))
     }
 
     /// Returns whether the node stopped well before both others, and stayed down until they had
