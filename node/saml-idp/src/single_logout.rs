@@ -192,6 +192,11 @@ impl SamlIdp {
                     }
                 }
             }
+            // The user may have logged in again only because the SP's session is set aside. The new
+            // session could not inherit its index, and must not silently outlast the logout.
+            SessionLookup::Live(_) if context.sso.replica.is_restore_pending() => {
+                return render_confirmation(context, &logout, received.relay_state.as_deref());
+            }
             // The session that the SP refers to has already ended, so the request succeeds.
             SessionLookup::Live(_) | SessionLookup::Idle(_) | SessionLookup::Ended => {
                 LogoutOutcome::default()
