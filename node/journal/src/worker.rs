@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use castor_proto::ids::NodeName;
-use castor_proto::seal::KeyRing;
+use castor_proto::archive::JournalArchive;
+use castor_proto::ids::{Incarnation, NodeName};
+use castor_proto::seal::{KeyId, KeyRing};
 use castor_proto::ticket::TicketKey;
 use castor_proto::time::TicketTime;
 use castor_replication::engine::{
@@ -44,8 +45,7 @@ pub(crate) struct Worker {
     /// Of the journal that this process has opened or created. It writes to no other.
     stamp: Option<Stamp>,
     paused_read: Option<Cursor>,
-    /// The entries of the side file that the engine has got. The next write adds them to the journal.
-    side_keys: Vec<TicketKey>,
+    side_file: SideFileState,
     /// Whether a write has found that journal corrupt.
     is_corrupt: bool,
     has_write_failed: bool,
@@ -65,6 +65,15 @@ enum JournalState {
     Interrupted(Interruption),
 }
 
+#[derive(Default)]
+struct SideFileState {
+    is_loaded: bool,
+    /// The entries that the engine has got. The next write adds them to the journal.
+    unwritten: Vec<TicketKey>,
+    /// The key of the last resealing, and whether that could drop damage.
+    resealed: Option<(KeyId, bool)>,
+}
+
 impl Worker {
     pub(crate) fn new(
         path: PathBuf,
@@ -82,7 +91,7 @@ impl Worker {
             state: JournalState::Absent,
             stamp: None,
             paused_read: None,
-            side_keys: Vec::new(),
+            side_file: SideFileState::default(),
             is_corrupt: false,
             has_write_failed: false,
             logged_error: None,
@@ -120,14 +129,9 @@ impl Worker {
         &mut self,
         request: JournalRequest,
         node: &NodeState<'_>,
-        mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
+        send: impl FnMut(JournalResponse) -> ControlFlow<()>,
     ) -> Result<JournalResponse, JournalError> {
         self.keys.add(&node.ring);
-        if let JournalRequest::Load(JournalSection::Revocations)
-        | JournalRequest::LoadArchived(_, JournalSection::Revocations) = request
-        {
-            self.load_side_file(&mut send)?;
-        }
 
         match request {
             JournalRequest::Open => {
@@ -142,10 +146,10 @@ impl Worker {
                 let found = self.delete().and_then(|()| self.open());
                 Ok(self.report_opened(found))
             }
-            JournalRequest::Load(section) => self.load(Cursor::new(None, section), send),
+            JournalRequest::Load(section) => self.start_load(None, section, send),
             JournalRequest::LoadArchived(writer, section) => {
                 self.paused_read = None;
-                self.load(Cursor::new(Some(writer), section), send)
+                self.start_load(Some(writer), section, send)
             }
             JournalRequest::ContinueLoad => {
                 let cursor = self.paused_read.take().ok_or(JournalError::Removed)?;
@@ -165,6 +169,7 @@ impl Worker {
     fn open(&mut self) -> Result<FoundJournal, JournalError> {
         self.state = JournalState::Absent;
         self.stamp = None;
+        self.side_file = SideFileState::default();
         self.is_corrupt = false;
         if find_file(&self.path)?.is_none() {
             return Ok(FoundJournal::Nothing);
@@ -229,23 +234,34 @@ impl Worker {
         side_file::update(&path, node.store, node.now, &self.keys, sealer)
     }
 
-    fn load_side_file(
+    fn start_load(
         &mut self,
+        writer: Option<Incarnation>,
+        section: JournalSection,
         mut send: impl FnMut(JournalResponse) -> ControlFlow<()>,
-    ) -> Result<(), JournalError> {
-        let Some(folder) = &self.folder else {
-            return Ok(());
+    ) -> Result<JournalResponse, JournalError> {
+        let mut cursor = Cursor::new(writer, section);
+        let (JournalSection::Revocations, Some(folder)) = (section, &self.folder) else {
+            return self.load(cursor, send);
         };
-        let entries = side_file::read(&folder.side_file_path(), &self.keys)?;
 
-        if !entries.is_empty() {
-            self.side_keys = entries.iter().map(|entry| entry.key).collect();
+        let contents = side_file::read(&folder.side_file_path(), &self.keys)?;
+        self.side_file = SideFileState {
+            is_loaded: true,
+            unwritten: contents.entries.iter().map(|entry| entry.key).collect(),
+            resealed: None,
+        };
+
+        if !contents.entries.is_empty() {
             let _ = send(JournalResponse::Entries {
-                entries,
+                entries: contents.entries,
                 percent: 0,
             });
         }
-        Ok(())
+        if let Some(error) = contents.error {
+            cursor.skip_block(error)?;
+        }
+        self.load(cursor, send)
     }
 
     fn delete(&mut self) -> Result<(), JournalError> {
@@ -302,16 +318,16 @@ impl Worker {
             return Err(JournalError::Removed);
         };
 
-        let mut has_side_entries = false;
         if let WriteScope::Changes(keys) | WriteScope::Rewrite(keys) = &mut commit.scope
-            && !self.side_keys.is_empty()
+            && !self.side_file.unwritten.is_empty()
         {
-            keys.extend(&self.side_keys);
+            keys.extend(&self.side_file.unwritten);
             keys.sort_unstable();
             keys.dedup();
-            has_side_entries = true;
         }
 
+        let archive = commit.archive.clone();
+        let has_entries = !matches!(commit.scope, WriteScope::HeaderOnly);
         let is_rewrite = matches!(commit.scope, WriteScope::Rewrite(_));
         let source = WriteSource {
             store: node.store,
@@ -326,13 +342,11 @@ impl Worker {
         if is_rewrite {
             folder.clear_discard_order()?;
         }
-        if has_side_entries {
-            self.side_keys.clear();
-            // If the file stays, its revocations are only merged once more.
-            let _ = folder.remove_side_file();
-        }
 
-        if journal.uses_only(node.ring.current().id()) {
+        // After an error, the next write tries again and still needs the former keys.
+        let is_side_file_current =
+            has_entries && self.side_file.settle(folder, &archive, &source).is_ok();
+        if is_side_file_current && journal.uses_only(node.ring.current().id()) {
             self.keys = KnownKeys::default();
             self.keys.add(&node.ring);
         }
@@ -440,6 +454,33 @@ impl Worker {
     fn is_new_error(&mut self, error: &JournalError) -> bool {
         let previous = self.logged_error.replace(error.to_string());
         previous != self.logged_error
+    }
+}
+
+impl SideFileState {
+    /// Removes or reseals the file after a write of entries. It stays for as long as the archive keeps
+    /// entries, because tombstones that seem to have expired may yet move forward (rule J14).
+    fn settle(
+        &mut self,
+        folder: &JournalFolder,
+        archive: &JournalArchive,
+        source: &WriteSource<'_>,
+    ) -> Result<(), JournalError> {
+        self.unwritten.clear();
+        if self.is_loaded && archive.kept_writers().next().is_none() {
+            folder.remove_side_file()?;
+            self.is_loaded = false;
+        }
+
+        let mut kept = archive.journals.iter().filter(|it| it.has_entries);
+        let is_damage_recorded = kept.all(|journal| !journal.is_complete);
+        let wanted = Some((source.sealer.ring.current().id(), is_damage_recorded));
+        if self.resealed != wanted {
+            let path = folder.side_file_path();
+            side_file::reseal(&path, is_damage_recorded, source.keys, source.sealer)?;
+            self.resealed = wanted;
+        }
+        Ok(())
     }
 }
 

@@ -42,7 +42,7 @@ impl Cursor {
     }
 
     /// Revocations can only end access, so all readable ones come before the error.
-    fn skip_block(&mut self, error: JournalError) -> Result<(), JournalError> {
+    pub(crate) fn skip_block(&mut self, error: JournalError) -> Result<(), JournalError> {
         match error {
             _ if self.section == JournalSection::Sessions => return Err(error),
             JournalError::Damaged | JournalError::Corrupt(_) => {

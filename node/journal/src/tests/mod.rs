@@ -5,3 +5,4 @@ mod entries;
 mod failed_writes;
 mod fixture;
 mod opening;
+mod side_file;
