@@ -192,6 +192,40 @@ fn serving_node_refuses_discard_and_names_alternative() {
 }
 
 #[test]
+fn discard_fails_until_the_journal_can_be_deleted() {
+    let dir = shut_down_single_node();
+    // Unlike a file mode, this also stops root from deleting.
+    let stamp = dir.path("cas1/state/sessions.taken");
+    std::fs::rename(&stamp, dir.path("stamp")).unwrap();
+    std::fs::create_dir(&stamp).unwrap();
+    set_format_version(&dir, 2);
+    let node = configure(&dir, "cas1").start();
+    node.wait_ready();
+
+    assert_failure(&discard(&dir, &["--yes"]), "a restart may still restore");
+
+    std::fs::remove_dir(&stamp).unwrap();
+    std::fs::rename(dir.path("stamp"), &stamp).unwrap();
+    let output = discard(&dir, &["--yes"]);
+    assert_eq!(output.code, 0, "{output:?}");
+}
+
+#[test]
+fn discard_refuses_a_journal_that_appeared_after_the_start() {
+    let dir = ClusterDir::new();
+    let node = configure(&dir, "cas1").start();
+    node.wait_ready();
+
+    let stamp = dir.path("cas1/state/sessions.taken");
+    std::fs::copy(&stamp, dir.path("stamp")).unwrap();
+    std::fs::rename(dir.path("stamp"), &stamp).unwrap();
+    log_in(&node);
+    wait_for_status(&node, "mounted or replaced");
+
+    assert_failure(&discard(&dir, &["--yes"]), "Stop the node");
+}
+
+#[test]
 fn faulty_disk_degrades_node_until_repaired() {
     let dir = ClusterDir::new();
     let builder = configure(&dir, "cas1");

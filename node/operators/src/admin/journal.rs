@@ -13,9 +13,19 @@ use castor_api::journal::{DiscardResponse, RestoreResponse};
 use castor_api::lifecycle::NodeStateResponse;
 use castor_audit::AuditAction;
 use castor_ops::session_journal;
+use castor_replication::driver::ReplicationError;
+use castor_replication::engine::JournalOpenError;
 use castor_web::routing::post;
 
 const NO_JOURNAL: &str = "this node keeps no journal, because tickets.snapshot is not `journal`";
+const NOTHING_SET_ASIDE: &str = "nothing was discarded, because the cluster is already loading or \
+    serving the sessions, and none are set aside. To end all sessions, run \
+    `castor sessions end --older-than 0` on a ready node";
+const FOLDER_REPLACED: &str = "nothing was discarded, because node.state_folder was mounted or \
+    replaced after the node had started. Stop the node, and run the command again";
+const NOT_ON_DISK: &str = "this node cannot delete or write its journal, so a restart may still \
+    restore the sessions. Repair the disk of node.state_folder, and run the command again if \
+    `castor status` still reports the sessions or the journal";
 
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
@@ -87,19 +97,43 @@ async fn discard_journals(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let refusal = match admin.replication.discard_journals().await {
-        Ok(true) => {
-            let node = admin.replication.node().to_string();
-            admin.audit_action(&actor, AuditAction::JournalsDiscarded, node);
-            return Json(DiscardResponse { deferred: false }).into_response();
-        }
-        Ok(false) if admin.replication.has_journal() => {
-            "nothing was discarded, because the cluster is already loading or serving the sessions, \
-             and none are set aside. To end all sessions, run `castor sessions end --older-than 0` \
-             on a ready node"
-        }
-        Ok(false) => NO_JOURNAL,
-        Err(error) => return replication_error(error),
+    match try_discard(&admin, &actor).await {
+        Ok(None) => Json(DiscardResponse { deferred: false }).into_response(),
+        Ok(Some(refusal)) => error_response(StatusCode::CONFLICT, refusal),
+        Err(error) => replication_error(error),
+    }
+}
+
+/// Returns the reason if the sessions may still be restored.
+async fn try_discard(
+    admin: &Admin,
+    actor: &Actor,
+) -> Result<Option<&'static str>, ReplicationError> {
+    let replication = &admin.replication;
+    let Some(journal) = replication.status().await?.journal else {
+        return Ok(Some(NO_JOURNAL));
     };
-    error_response(StatusCode::CONFLICT, refusal)
+    if journal.open_error == Some(JournalOpenError::Replaced) {
+        return Ok(Some(FOLDER_REPLACED));
+    }
+
+    let has_started = admin.status().await.bootstrap.is_some_and(|it| it.done);
+    if !replication.discard_journals().await? {
+        return Ok(Some(NOTHING_SET_ASIDE));
+    }
+
+    // The order holds in memory and on the peers, whatever the disk does.
+    let node = replication.node().to_string();
+    admin.audit_action(actor, AuditAction::JournalsDiscarded, node);
+    if !has_started {
+        return Ok(None);
+    }
+
+    // The first failure may be that of a request from before the order.
+    for _ in 0..2 {
+        if replication.sync_journal().await? {
+            return Ok(None);
+        }
+    }
+    Ok(Some(NOT_ON_DISK))
 }
