@@ -29,6 +29,11 @@ impl Replica {
         self.handle.late_restore().borrow().is_downtime_in_doubt
     }
 
+    /// Returns whether a disk failure has left a journal that lacks the latest revocations.
+    pub fn is_journal_outdated(&self) -> bool {
+        self.handle.late_restore().borrow().is_journal_outdated
+    }
+
     /// Notes when the node serves with a majority, and no journal is unaccounted for. Call this
     /// regularly.
     pub fn observe_cluster(&self) {

@@ -542,7 +542,7 @@ impl Tickets {
         Ok((services_to_notify(destroyed), unacknowledged))
     }
 
-    /// Ends the session of a cookie that a login overwrites, if this node lacks that session. It
+    /// Ends the session of a cookie that a login overwrites, and that the login has found missing. It
     /// could otherwise return after the browser has logged out. Returns the services that the peers
     /// know of.
     ///
@@ -553,10 +553,7 @@ impl Tickets {
         id: &TicketId,
     ) -> Result<VisitedServices, TicketError> {
         let key = id.key();
-        if !self.may_be_missing(key)
-            || self.handle.store().is_destroyed(&key)
-            || !self.handle.is_authentic(id)
-        {
+        if self.handle.store().is_destroyed(&key) || !self.handle.is_authentic(id) {
             return Ok(VisitedServices::new());
         }
 

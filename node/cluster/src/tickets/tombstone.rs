@@ -53,7 +53,7 @@ impl Replica {
     }
 
     /// Returns whether this node lacks a ticket that an absent node or a journal may have.
-    pub(super) fn may_be_missing(&self, key: TicketKey) -> bool {
+    pub fn may_be_missing(&self, key: TicketKey) -> bool {
         !self.handle.store().has_body(&key) && self.may_lack_tickets()
     }
 

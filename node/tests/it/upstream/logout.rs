@@ -144,3 +144,45 @@ async fn idp_logout_ends_matching_sessions_on_all_nodes() {
     assert_eq!(post("a", json!({})).await, 200);
     assert_eq!(active().await, [false, false, false, true]);
 }
+
+#[tokio::test]
+async fn idp_logout_fails_if_a_restart_could_undo_it() {
+    let options = ClusterOptions {
+        settings: vec![("tickets.snapshot", "journal")],
+        ..ClusterOptions::default()
+    };
+    let fixture = UpstreamFixture::start(1, &[oidc_idp("a", EXTERNAL_USERS)], options).await;
+    let mut browser = Browser::new();
+    fixture
+        .log_in(&mut browser, VIA_IDP_A, json!({ "sid": "1" }))
+        .await;
+
+    // The node can neither write nor invalidate a journal with another stamp.
+    let node = &fixture.cluster.nodes[0];
+    let folder = node.sso.config.load().node.state_folder.clone();
+    std::fs::copy(folder.join("sessions.taken"), folder.join("copy")).unwrap();
+    std::fs::rename(folder.join("copy"), folder.join("sessions.taken")).unwrap();
+    assert!(!node.handle.sync_journal().await.unwrap());
+    let is_outdated = || node.tickets.is_journal_outdated();
+    fixture
+        .cluster
+        .wait_until("the failure is known", is_outdated)
+        .await;
+
+    let url = format!("{LOGOUT_ENDPOINT}&sid=1");
+    let first = Browser::new().get(fixture.router(0), &url).await;
+    assert_eq!(first.status, 503);
+    assert!(!fixture.is_logged_in(&mut browser, 0).await);
+
+    let events = json!({ "http://schemas.openid.net/event/backchannel-logout": {} });
+    let claims = json!({ "sid": "1", "events": events });
+    let token = fixture.sign_token("a", JwtKind::LogoutToken, &claims);
+    let repeated = Browser::new()
+        .post(
+            fixture.router(0),
+            LOGOUT_ENDPOINT,
+            &[("logout_token", &token)],
+        )
+        .await;
+    assert_eq!(repeated.status, 503);
+}

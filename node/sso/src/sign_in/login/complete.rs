@@ -199,10 +199,18 @@ async fn reuse_or_create_session(
         });
     }
     new_session.principal.login.family = family;
+
+    // A late restore may bring the old session while the new one is being created.
+    let find_missing = || {
+        cookie
+            .id_for_logout()
+            .filter(|id| tickets.may_be_missing(id.key()))
+    };
+    let missing_before = find_missing();
     let created = create_session(context, new_session, current.as_ref(), destination).await?;
     if let Some(old) = current {
         replace_session(context, old, &created.session).await;
-    } else if let Some(id) = cookie.id_for_logout() {
+    } else if let Some(id) = missing_before.or_else(find_missing) {
         replace_missing_session(context, id).await;
     }
     Ok(created)

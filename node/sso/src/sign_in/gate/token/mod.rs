@@ -271,10 +271,12 @@ impl<'a> TokenUse<'a> {
         scopes: &[String],
     ) -> Result<AuthorizedGrant, Denial> {
         let (tickets, client, code) = (&self.context.sso.tickets, self.client, claim.ticket);
+        // A late restore may bring the code's grant and finish while this request waits.
+        let was_restorable = tickets.may_restore_tickets();
         let claimed = match tickets.consume(claim).await {
             ConsumeOutcome::Accepted(claimed) => claimed,
             ConsumeOutcome::Rejected(rejection) => {
-                return Err(self.refuse_code(code, rejection).await);
+                return Err(self.refuse_code(code, rejection, was_restorable).await);
             }
             ConsumeOutcome::Undecided => return Err(Denial::UNDECIDED),
         };
@@ -338,7 +340,12 @@ impl<'a> TokenUse<'a> {
         })
     }
 
-    async fn refuse_code(&mut self, code: &TicketId, rejection: TicketRejection) -> Denial {
+    async fn refuse_code(
+        &mut self,
+        code: &TicketId,
+        rejection: TicketRejection,
+        was_restorable: bool,
+    ) -> Denial {
         let tickets = &self.context.sso.tickets;
         self.user = tickets
             .describe_rejected(code, rejection)
@@ -347,8 +354,8 @@ impl<'a> TokenUse<'a> {
 
         // The code has leaked, so revoke its tokens too (RFC 6749, 4.1.2). Journals do not record
         // which codes were used.
-        let may_have_grant =
-            rejection == TicketRejection::Forgotten && tickets.may_restore_tickets();
+        let may_have_grant = rejection == TicketRejection::Forgotten
+            && (was_restorable || tickets.may_restore_tickets());
         if rejection == TicketRejection::AlreadyUsed || may_have_grant {
             let lifetime_ms = self.client.refresh_token_lifetime_ms(self.context);
             match tickets.revoke_by_code(code, lifetime_ms).await {

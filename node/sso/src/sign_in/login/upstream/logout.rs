@@ -18,7 +18,7 @@ use crate::sign_in::logout::{LogoutInitiator, end_session};
 use crate::sign_in::logout_page::LogoutOutcome;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
-use castor_cluster::tickets::IdpLogoutKind;
+use castor_cluster::tickets::{IdpLogoutKind, TicketError};
 use castor_upstream::{
     CallbackMessage, LOGOUT_PARAMETER, UpstreamError, UpstreamLogout, UpstreamProvider,
 };
@@ -90,7 +90,11 @@ pub(super) async fn handle_idp_logout_request(
     let cookie = context.read_session_cookie();
     let can_redirect =
         logout.response.is_some() && prefetch::is_intentional(method, context.headers);
+
+    // A late restore may finish while the loop waits, with sessions that the search has missed.
+    let kind_before = choose_record_kind(context, &logout);
     let mut own_outcome = None;
+    let mut may_be_undone = false;
     for id in context.sso.tickets.sessions_with_aliases(&logout.aliases) {
         let is_own = can_redirect && cookie.id_for_logout() == Some(&id);
         let initiator = if is_own {
@@ -100,12 +104,19 @@ pub(super) async fn handle_idp_logout_request(
         };
         match end_session(context, &SessionCookie::PinMismatch { id }, initiator, None).await {
             Ok(outcome) if is_own => own_outcome = Some(outcome),
-            Ok(_) => {}
+            Ok(outcome) => may_be_undone |= outcome.may_be_undone,
             Err(error) => return render_ticket_error(context, error),
         }
     }
-    if let Some(refusal) = end_missing_sessions(context, &logout).await {
+
+    if let Some(kind) = kind_before.or_else(|| choose_record_kind(context, &logout))
+        && let Some(refusal) = end_missing_sessions(context, &logout, kind).await
+    {
         return refusal;
+    }
+    // The user's own browser must still log out of its services.
+    if may_be_undone && own_outcome.is_none() {
+        return render_ticket_error(context, TicketError::Unavailable);
     }
 
     match (logout.response, own_outcome) {
@@ -125,18 +136,30 @@ pub(super) async fn handle_idp_logout_request(
     }
 }
 
+/// Returns the kind of record that the logout needs now, if any.
+fn choose_record_kind(
+    context: &RequestContext<'_>,
+    logout: &UpstreamLogout,
+) -> Option<IdpLogoutKind> {
+    let tickets = &context.sso.tickets;
+
+    if logout.is_signed {
+        // A repeated request finds no session, although an outdated journal still has it.
+        (tickets.may_lack_tickets() || tickets.is_journal_outdated())
+            .then_some(IdpLogoutKind::Signed)
+    } else {
+        tickets
+            .is_restore_pending()
+            .then_some(IdpLogoutKind::Unsigned)
+    }
+}
+
 /// Records a logout for the sessions that this node may lack. Returns a response if that fails.
 async fn end_missing_sessions(
     context: &RequestContext<'_>,
     logout: &UpstreamLogout,
+    kind: IdpLogoutKind,
 ) -> Option<Response> {
-    let tickets = &context.sso.tickets;
-    let kind = match logout.is_signed {
-        true if tickets.may_lack_tickets() => IdpLogoutKind::Signed,
-        false if tickets.is_restore_pending() => IdpLogoutKind::Unsigned,
-        _ => return None,
-    };
-
     // Each record costs every node a write, so it counts like a login that is never finished.
     let limiter = context.sso.upstreams.login_limiter();
     if kind == IdpLogoutKind::Unsigned && !limiter.try_acquire(unshared_client_address(context), 0)
@@ -144,6 +167,7 @@ async fn end_missing_sessions(
         return Some(context.error_with_status(StatusCode::TOO_MANY_REQUESTS, ErrorPageKind::Busy));
     }
 
+    let tickets = &context.sso.tickets;
     let error = tickets
         .record_idp_logout(&logout.aliases, kind)
         .await
