@@ -138,13 +138,17 @@ impl ImpactExpectation {
             (UserEffect::Failed(_), ReplyKind::Missing) if self.nemesis.reloads_proxy() => true,
             (effect, reply) => match self.tolerance {
                 ImpactTolerance::Nothing => false,
-                ImpactTolerance::OpenConnections => matches!(
-                    (effect, reply),
-                    (
-                        UserEffect::Failed(LoginStep::Password | LoginStep::Code),
-                        ReplyKind::ProxyError(_)
-                    )
-                ),
+                ImpactTolerance::OpenConnections => {
+                    let is_submission = matches!(
+                        effect,
+                        UserEffect::Failed(LoginStep::Password | LoginStep::Code)
+                    );
+                    // nginx allows a login time for the hook, and so waits longer than this client.
+                    let has_given_up = reply == ReplyKind::Missing
+                        && event.exchange.sent < fault_start + DETECTION_PERIOD;
+
+                    is_submission && (has_given_up || matches!(reply, ReplyKind::ProxyError(_)))
+                }
                 ImpactTolerance::DetectionPeriod => event.is_in_detection_period(fault_start),
                 ImpactTolerance::Anything => true,
             },
