@@ -13,6 +13,9 @@
 //!
 //! With `Castor-Defer`, the proxy indicates that its timeout is too short for the hook, and that it
 //! will repeat the request with a longer one after status 425.
+//!
+//! With `Castor-Not-Ready`, the proxy indicates that it will send a form to another node after status
+//! 421. Unlike 503, that status proves that the node has not read the form.
 
 use std::time::Duration;
 
@@ -28,6 +31,7 @@ use castor_util::boxed;
 const HAND_BACK_HEADER: &str = "castor-hand-back";
 pub(super) const DEFER_HEADER: &str = "castor-defer";
 pub(super) const MAY_RESEND_HEADER: &str = "castor-may-resend";
+pub(super) const NOT_READY_HEADER: &str = "castor-not-ready";
 /// How long a node remembers what happened to a request.
 const NOTE_TTL: Duration = Duration::from_secs(30);
 const MAX_NOTES: u64 = 10_000;

@@ -192,12 +192,7 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
                 None => handler(request).await,
             }
         } else {
-            let context = RequestContext {
-                sso,
-                client: &client,
-                headers: request.headers(),
-            };
-            context.error(ErrorPageKind::NotReady)
+            respond_not_ready(sso, &client, &request)
         };
         if response.status() == StatusCode::SERVICE_UNAVAILABLE
             && let Some((status, id)) = &hand_back
@@ -208,6 +203,22 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
         response
     };
     respond.instrument(span).await
+}
+
+fn respond_not_ready(sso: &Sso, client: &ClientInfo, request: &Request) -> Response {
+    let headers = request.headers();
+    let context = RequestContext {
+        sso,
+        client,
+        headers,
+    };
+    let mut response = context.error(ErrorPageKind::NotReady);
+
+    // The proxy repeats other methods after a 503 anyway, and then counts the node as failed.
+    if request.method() == Method::POST && headers.contains_key(hand_back::NOT_READY_HEADER) {
+        *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
+    }
+    response
 }
 
 /// Spawns its future as a task if it is dropped early, which happens when the client disconnects.

@@ -107,6 +107,13 @@ async fn unready_node_returns_503_except_for_assets() {
             assert_eq!(response.status, 503, "{label}");
         }
     }
+
+    let mut proxy = Browser::new().with_header("castor-not-ready", "421");
+    for (method, status) in [(Method::POST, 421), (Method::GET, 503)] {
+        let response = proxy.send(router, method, "/cas/login", Body::empty());
+        assert_eq!(response.await.status, status);
+    }
+
     let validation = Browser::new().get(router, "/cas/serviceValidate").await;
     assert!(validation.body.contains("code=\"INTERNAL_ERROR\">"));
     let plain = Browser::new().get(router, "/cas/validate").await;
