@@ -222,6 +222,10 @@ impl<T: Transport> EventLoop<'_, T> {
             match output {
                 Output::Reply(job, reply) => self.reply(job, reply),
                 Output::Journal(request) => self.journal.submit(*request),
+                // A logout reads this status to tell whether a restart could undo it.
+                Output::Event(EngineEvent::LateRestore(status)) => {
+                    self.publish_late_restore(&status)
+                }
                 Output::Send(..) | Output::Event(_) => self.deferred.push_back(output),
             }
         }
