@@ -270,17 +270,10 @@ fn every_mutant_has_unique_name_description_and_invariant() {
     let names: std::collections::BTreeSet<&str> = Mutant::ALL.iter().map(|m| m.name).collect();
     assert_eq!(names.len(), Mutant::ALL.len());
     assert!(Mutant::ALL.iter().all(|m| m.story.len() > 10));
+
     let lines = MUTANT_CASES.lines().filter(|line| !line.starts_with('#'));
-    for line in lines.clone() {
-        assert!(
-            parse_case(line).is_some(),
-            "unknown defect or invariant: {line}"
-        );
-    }
-    assert_eq!(lines.count(), names.len());
-    assert!(
-        Mutant::ALL
-            .iter()
-            .all(|mutant| find_case(*mutant).is_some())
-    );
+    assert_eq!(lines.clone().count(), names.len());
+
+    let cases = lines.filter_map(parse_case).map(|case| case.mutant.name);
+    assert_eq!(names, cases.chain(list_scenario_defects()).collect());
 }

@@ -21,6 +21,7 @@
 //! | [`assets`] | style sheets and images |
 
 pub mod assets;
+mod completion;
 mod credentials;
 mod error_cause;
 pub mod factor_mail;

@@ -1,9 +1,7 @@
 //! The context of a request: its client, and the responses that all endpoints share.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Instant;
 
 use axum::body::Body;
@@ -11,9 +9,9 @@ use axum::extract::{FromRequest, MatchedPath, Request};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
 use jiff::Timestamp;
-use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
+use super::completion::RunToCompletion;
 use super::hand_back::{self, RequestNotes};
 use super::in_flight::InFlightPermit;
 use super::{Sso, error_cause};
@@ -219,46 +217,6 @@ fn respond_not_ready(sso: &Sso, client: &ClientInfo, request: &Request) -> Respo
         *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
     }
     response
-}
-
-/// Spawns its future as a task if it is dropped early, which happens when the client disconnects.
-struct RunToCompletion(Option<Pin<Box<dyn Future<Output = Response> + Send>>>);
-
-impl RunToCompletion {
-    fn new(
-        permit: InFlightPermit,
-        future: impl Future<Output = Response> + Send + 'static,
-    ) -> Self {
-        Self(Some(Box::pin(async move {
-            let _permit = permit;
-            future.await
-        })))
-    }
-}
-
-impl Future for RunToCompletion {
-    type Output = Response;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Response> {
-        // The future is missing only if it panicked.
-        let Some(mut future) = self.0.take() else {
-            return Poll::Pending;
-        };
-        let polled = future.as_mut().poll(context);
-        if polled.is_pending() {
-            self.0 = Some(future);
-        }
-        polled
-    }
-}
-
-impl Drop for RunToCompletion {
-    fn drop(&mut self) {
-        // Without a runtime the program is about to exit.
-        if let (Some(future), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            runtime.spawn(future.in_current_span());
-        }
-    }
 }
 
 /// Returns whether the handler runs even if the node is not ready. The error page needs its style

@@ -127,13 +127,15 @@ pub(super) async fn handle_idp_logout_request(
             response
         }
         (Some(reply), None) => send_browser(context, reply, &title),
-        (None, _) => {
-            // Send an empty response, because the provider may load this URL in a frame.
-            let mut response = StatusCode::OK.into_response();
-            headers::add_private_headers(response.headers_mut(), context.client.https);
-            response
-        }
+        (None, _) => respond_empty(context),
     }
+}
+
+/// The provider may load the URL in a frame, so it gets no page.
+fn respond_empty(context: &RequestContext<'_>) -> Response {
+    let mut response = StatusCode::OK.into_response();
+    headers::add_private_headers(response.headers_mut(), context.client.https);
+    response
 }
 
 /// Returns the kind of record that the logout needs now, if any.
