@@ -24,6 +24,7 @@ mod logout;
 mod losses;
 mod mixed;
 mod pauses;
+mod planted;
 mod presence;
 mod reachability;
 mod refresh;

@@ -1,10 +1,9 @@
 //! Tests the rules that keep a ticket cheap in a large cluster (rules 2 and 47 to 49).
 
 use std::collections::BTreeSet;
-use std::panic::catch_unwind;
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{ClaimOutcome, Command, EngineEvent, Mutant, Reply};
+use castor_engine::{ClaimOutcome, Command, EngineEvent, Reply};
 use castor_proto::ticket::{RoutingHint, TicketBody, TicketKey};
 use castor_proto::version::WireVersion;
 use castor_sim::world::{MS, NetworkProfile, RELIABLE_NETWORK, World, is_valid};
@@ -39,7 +38,7 @@ fn ticket_begins_with_the_hint_of_its_issuer() {
 }
 
 #[test]
-fn views_are_stable_and_even_also_after_a_death() {
+pub(crate) fn views_are_stable_and_even_also_after_a_death() {
     let (mut world, session) = start_cluster(9);
 
     for size in [9, 8] {
@@ -58,7 +57,7 @@ fn views_are_stable_and_even_also_after_a_death() {
 }
 
 #[test]
-fn third_member_gets_only_tickets_that_stay_unused() {
+pub(crate) fn third_member_gets_only_tickets_that_stay_unused() {
     let (mut world, session) = start_cluster(9);
     let used = world.issue(0, session);
     let unused = world.issue(0, session);
@@ -71,7 +70,7 @@ fn third_member_gets_only_tickets_that_stay_unused() {
 }
 
 #[test]
-fn fresh_ticket_survives_the_death_or_restart_of_any_member() {
+pub(crate) fn fresh_ticket_survives_the_death_or_restart_of_any_member() {
     for victim in 0..3 {
         for validator in 0..5 {
             for restarts in [true, validator == victim] {
@@ -94,7 +93,7 @@ fn fresh_ticket_survives_the_death_or_restart_of_any_member() {
 }
 
 #[test]
-fn crashed_partner_delays_one_request_and_shrinks_no_view() {
+pub(crate) fn crashed_partner_delays_one_request_and_shrinks_no_view() {
     for claims_first in [false, true] {
         let (mut world, session) = start_cluster(9);
         let earlier = world.issue(0, session);
@@ -162,7 +161,7 @@ fn distant_partner_is_not_asked_first() {
 }
 
 #[test]
-fn older_node_gets_every_ticket_and_no_forwarded_claim() {
+pub(crate) fn older_node_gets_every_ticket_and_no_forwarded_claim() {
     let (mut world, session) = start_cluster(5);
     world.crash(2);
     world.wire[2] = WireVersion::V3;
@@ -181,7 +180,7 @@ fn older_node_gets_every_ticket_and_no_forwarded_claim() {
 }
 
 #[test]
-fn session_uses_leave_for_all_peers_at_one_tick() {
+pub(crate) fn session_uses_leave_for_all_peers_at_one_tick() {
     let (mut world, session) = start_cluster(9);
 
     let mut sent_counts = BTreeSet::new();
@@ -195,7 +194,7 @@ fn session_uses_leave_for_all_peers_at_one_tick() {
 }
 
 #[test]
-fn idle_pair_exchanges_one_heartbeat_at_each_tick() {
+pub(crate) fn idle_pair_exchanges_one_heartbeat_at_each_tick() {
     let (mut world, _) = start_cluster(9);
     let before = world.delivered;
 
@@ -205,43 +204,4 @@ fn idle_pair_exchanges_one_heartbeat_at_each_tick() {
     let expected = 2 * (36 * 50 + 9 * 20);
     let delivered = world.delivered - before;
     assert!(delivered.abs_diff(expected) < 100, "{delivered}");
-}
-
-/// These defects cost capacity or availability, which the invariants of a run with faults allow.
-#[test]
-fn planted_defects_fail_their_scenarios() {
-    let cases: [(&str, fn()); 8] = [
-        ("UnevenViews", views_are_stable_and_even_also_after_a_death),
-        (
-            "ReserveNeverStores",
-            third_member_gets_only_tickets_that_stay_unused,
-        ),
-        (
-            "MajorityMisses",
-            fresh_ticket_survives_the_death_or_restart_of_any_member,
-        ),
-        (
-            "NoHedge",
-            crashed_partner_delays_one_request_and_shrinks_no_view,
-        ),
-        (
-            "ForwardsToOlder",
-            older_node_gets_every_ticket_and_no_forwarded_claim,
-        ),
-        (
-            "ReserveBesideOlder",
-            older_node_gets_every_ticket_and_no_forwarded_claim,
-        ),
-        (
-            "UsesIgnoreTick",
-            session_uses_leave_for_all_peers_at_one_tick,
-        ),
-        ("BothPing", idle_pair_exchanges_one_heartbeat_at_each_tick),
-    ];
-    assert!(castor_sim::mutants::list_scenario_defects().eq(cases.map(|(name, _)| name)));
-
-    for (name, scenario) in cases {
-        let mutant = Mutant::ALL.iter().find(|it| it.name == name).unwrap();
-        assert!(catch_unwind(|| mutant.plant(scenario)).is_err(), "{name}");
-    }
 }

@@ -392,7 +392,7 @@ fn damage_to_the_only_journal_is_reported_until_it_is_acknowledged() {
 
 /// The disks cannot tell these two runs apart, and a restore would undo a logout in one of them.
 #[test]
-fn node_that_cannot_write_and_outlives_its_donors_needs_an_approval() {
+pub(crate) fn node_that_cannot_write_and_outlives_its_donors_needs_an_approval() {
     for has_served in [true, false] {
         let (mut world, session) = start_cluster(3);
         lose(&mut world, C);
@@ -421,4 +421,19 @@ fn node_that_cannot_write_and_outlives_its_donors_needs_an_approval() {
         assert!(order(&mut world, A, Command::ApproveRestore));
         wait_until_restored(&mut world, session);
     }
+}
+
+#[test]
+pub(crate) fn start_that_is_not_on_disk_yet_keeps_no_set_open() {
+    let (mut world, session) = start_cluster(3);
+    lose(&mut world, C);
+    world.disks[C].state = DiskState::Frozen;
+    world.start(C);
+    world.run_for(SECOND);
+
+    crash_all(&mut world);
+    world.disks[C].state = DiskState::Healthy;
+    start(&mut world, 0..3);
+
+    wait_until_restored(&mut world, session);
 }

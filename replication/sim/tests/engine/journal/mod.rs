@@ -1,7 +1,7 @@
 //! The session journal (rules J1 to J14).
 
 mod counterexamples;
-mod late;
+pub(crate) mod late;
 mod memory;
 mod restore;
 
