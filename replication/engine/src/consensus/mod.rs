@@ -3,7 +3,7 @@
 //!
 //! The value is the id of the request that consumes the ticket, its *claim*. The acceptors are the
 //! ticket's *view*, which is fixed when it is issued. The proposer is the node that receives the
-//! validation request.
+//! validation request, or the issuer if that node forwards the claim (rule 47).
 //!
 //! **Invariant.** At most one claim is decided for a ticket, and only that request succeeds (rules
 //! 4 to 9).
